@@ -69,11 +69,11 @@ def _plain(service: Mapping[str, Any], folder: Path = Path(), *, dollars: bool =
         [port["target"], port.get("protocol", "tcp"), str(port.get("published", "")), port.get("host_ip", "")]
         for port in service.get("ports", ())
     )
-    found["volumes"] = sorted(
+    found["volumes"] = [  # by target: the order of sources depends on where this copy of the files lies
         [one["type"], whole(one["source"]) if one["type"] == "bind" else one.get("source", ""), one["target"],
          str(one.get("read_only", False))]
-        for one in service.get("volumes", ())
-    )  # fmt: skip
+        for one in sorted(service.get("volumes", ()), key=lambda one: one["target"])
+    ]  # fmt: skip
     found["secrets"] = sorted(
         posixpath.join("/run/secrets", one.get("target") or one["source"]) for one in service.get("secrets", ())
     )
