@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Answers questions about a host and its nodes; changes no node, but brings images and keeps secrets."""
+"""Answers questions about a host and its nodes; changes no node, but brings images and volumes and keeps secrets."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from dataclasses import asdict
 from typing import Any
 
 import schemas
+from agents.docker.copies import Copies
 from agents.docker.images import Images
 from agents.driver import HostDriver, NodeError, NodeFacts
 from agents.spec import NodeSpec
@@ -30,10 +31,11 @@ class Answers:
 
     def __init__(
         self, driver: HostDriver, table: NodeTable, host: str, used: Mapping[str, str], parallel: int, vault: Vault,
-        images: Images | None,
+        images: Images | None, copies: Copies | None,
     ) -> None:  # fmt: skip
         """`used` tells when volumes were used last; at most `parallel` commands run in containers at once."""
         self._images = images
+        self._copies = copies
         self._vault = vault
         self._driver = driver
         self._table = table
@@ -52,6 +54,8 @@ class Answers:
         try:
             if self._images is not None and method.startswith("image_"):
                 return await self._images.call(method, params, progress)
+            if self._copies is not None and method.startswith("volume_"):
+                return await self._copies.call(method, params, progress)
             match method:
                 case "connections":
                     return await self._connections(params["nodes"])

@@ -77,7 +77,9 @@ async def run(config: Config) -> None:
         )
         exchange = Exchange(member.identity, member.files, config.exchange)
         images = Images(engine, owner, exchange, secrets, config.state_dir)
-        participant = AgentParticipant(driver, owner.host, member.publish, vault, config.limits, images)
+        participant = AgentParticipant(
+            driver, owner.host, member.publish, vault, config.limits, images, driver.copies(exchange)
+        )
 
         async def keep() -> None:
             await participant.restored.wait()

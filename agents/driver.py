@@ -66,13 +66,14 @@ class VolumeFacts:
     """A volume of a node, which may have gone; `path` is where its container saw it.
 
     The network (``shop/app``) is None where nobody can be sure, and the path where nobody noted it. `host` is what this
-    host was called when the volume was made.
+    host was called when the volume was made. `unfinished` is a copy from another host that has not taken its place.
     """
 
     node: str
     network: str | None = None
     path: str | None = None
     host: str | None = None
+    unfinished: bool = False
 
 
 @dataclass(frozen=True, slots=True)

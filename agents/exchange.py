@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
 """Agents hand each other what is too large for messages, by HTTP over mutual TLS: one request, one stream.
 
+The stream is the answer (`Parcel`), or the connection is given to two programs that talk (`Dialogue`).
+
 Only agents of the same cluster are served. Whoever asks looks, too, whether it is the host that it was told of. All of
 it runs in threads: neither the nodes' health checks nor the connection to odysseyd wait for a stream.
 """
@@ -35,6 +37,9 @@ TELL_SECONDS = 1.0
 """Between two words on how far a transfer has come."""
 REASON_LIMIT = 64 * 1024
 _SIZE = "Odyssey-Size"
+_UPGRADE = {"Connection": "Upgrade", "Upgrade": "odyssey"}
+_GO = b"\n"
+"""Begins a dialogue: whoever asked has read the head of the answer, and takes nothing that follows for a part of it."""
 _DEAD_SECONDS = 30
 """After which a connection ends whose other end has gone without a word, while both are silent."""
 _STALLED_SECONDS = 180
@@ -47,7 +52,9 @@ _log = logging.getLogger(__name__)
 class ExchangeLimits:
     """Bounds of what agents get and hand out. Times are seconds: `silence` of an engine, `pause` in what a user sends.
 
-    `disk_percent` is how full images may make the engine's disk.
+    `sending` and `receiving` count for each kind: a volume that takes hours keeps no image waiting. `disk_percent` is
+    how full images may make the engine's disk, `reserve_mib` what a volume has to leave free of it, and `rsync_mib` the
+    memory of the program that copies one.
     """
 
     sending: int = 2
@@ -55,6 +62,8 @@ class ExchangeLimits:
     silence: float = 600.0
     pause: float = 90.0
     disk_percent: int = 80
+    reserve_mib: int = 256
+    rsync_mib: int = 2048
 
 
 class Unavailable(Exception):
@@ -73,7 +82,9 @@ class Parcel:
     chunks: Generator[bytes, None, None]
 
 
-Shelf = Callable[[str, Identity], Parcel]
+Dialogue = Callable[[socket.socket], None]
+"""Has the connection for itself until it returns (RFC 9110, 7.8)."""
+Shelf = Callable[[str, Identity], Parcel | Dialogue]
 """Gives what has a name to a host, in a thread of the server. Raises Unavailable."""
 
 
@@ -113,9 +124,13 @@ class Transfer:
         """The parts of a parcel. Raises Unavailable once nobody wants it any more."""
         self.size = parcel.size
         for chunk in parcel.chunks:
-            self._require_wanted()
-            self.done += len(chunk)
+            self.count(len(chunk))
             yield chunk
+
+    def count(self, size: int) -> None:
+        """Note that so many bytes came. Raises Unavailable once nobody wants them any more."""
+        self._require_wanted()
+        self.done += size
 
     def end(self) -> None:
         """Break it off."""
@@ -123,7 +138,8 @@ class Transfer:
             self._ended = True
             if self._socket is not None:
                 with contextlib.suppress(OSError):
-                    self._socket.shutdown(socket.SHUT_RDWR)
+                    # Below TLS: the method of ssl lets the other thread go on in the clear until it is done.
+                    socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
 
     def _require_wanted(self) -> None:
         if self._ended:
@@ -140,11 +156,12 @@ class Exchange:
         self._files = files
         self._shelves: dict[str, Shelf] = {}
         self._server: _Server | None = None
-        self._threads = ThreadPoolExecutor(limits.receiving, "exchange")
+        self._threads: dict[str, ThreadPoolExecutor] = {}
 
     def offer(self, kind: str, shelf: Shelf) -> None:
-        """Hand out what `shelf` has under ``/<kind>/<name>``."""
+        """Hand out what `shelf` has under ``/<kind>/<name>``, and get the same kind from others; before `open`."""
         self._shelves[kind] = shelf
+        self._threads[kind] = ThreadPoolExecutor(self.limits.receiving, f"exchange-{kind}")
 
     def open(self, address: tuple[str, int]) -> None:
         """Listen. Where that fails the host serves on all the same, and others get nothing from it."""
@@ -152,7 +169,7 @@ class Exchange:
             self._server = _Server(address, _Handler)
         except OSError as error:
             where = f"{address[0]}:{address[1]}"
-            _log.error("cannot listen on %s, so no other host gets images from here: %s ([agent] listen)", where, error)
+            _log.error("cannot listen on %s, so other hosts get nothing from here: %s ([agent] listen)", where, error)
             return
         self._server.stock(self._shelves, self.limits)
         self._server.secure(self.context, self._me.cluster, ("agent",))
@@ -171,7 +188,8 @@ class Exchange:
         if self._server is not None:
             await asyncio.to_thread(self._server.shutdown)
             self._server.server_close()
-        self._threads.shutdown(wait=False)
+        for threads in self._threads.values():
+            threads.shutdown(wait=False)
 
     async def receive(self, source: Source, path: str, take: Callable[[Transfer, Parcel], T], tell: Tell) -> T:
         """Get what `source` has under `path`, and return what `take`, which runs in a thread, makes of it.
@@ -179,13 +197,26 @@ class Exchange:
         At most `receiving` at once. `tell` hears how far it has come. A cancelled transfer has ended when the
         cancellation is delivered. Raises Unavailable, and whatever `take` raises.
         """
+
+        def work(transfer: Transfer) -> T:
+            with self._asked(source, path, transfer, {}) as (_, answer):
+                return take(transfer, Parcel(int(answer.headers.get(_SIZE, 0)), _parts(answer)))
+
+        return await self._watched(source, path, work, tell)
+
+    async def converse(self, source: Source, path: str, talk: Callable[[Transfer, socket.socket], T], tell: Tell) -> T:
+        """As `receive`, where `source` has a `Dialogue` under `path`: `talk` is the other end of it."""
+
+        def work(transfer: Transfer) -> T:
+            with self._asked(source, path, transfer, _UPGRADE) as (connection, _):
+                connection.sendall(_GO)
+                return talk(transfer, connection)
+
+        return await self._watched(source, path, work, tell)
+
+    async def _watched(self, source: Source, path: str, work: Callable[[Transfer], T], tell: Tell) -> T:
         transfer = Transfer(source.host)
-
-        def work() -> T:
-            with self._asked(source, path, transfer) as parcel:
-                return take(transfer, parcel)
-
-        job = self._threads.submit(work)
+        job = self._threads[path.split("/")[1]].submit(work, transfer)
         running = asyncio.wrap_future(job)
         try:
             while not (await asyncio.wait([running], timeout=TELL_SECONDS))[0]:
@@ -199,7 +230,9 @@ class Exchange:
         return running.result()
 
     @contextlib.contextmanager
-    def _asked(self, source: Source, path: str, transfer: Transfer) -> Iterator[Parcel]:
+    def _asked(
+        self, source: Source, path: str, transfer: Transfer, upgrade: Mapping[str, str]
+    ) -> Iterator[tuple[socket.socket, HTTPResponse]]:
         connection = HTTPSConnection(
             source.address, source.port, timeout=REQUEST_SECONDS, context=self._files.client_context()
         )
@@ -208,12 +241,12 @@ class Exchange:
             _require_host(connection.sock, Identity(self._me.cluster, "agent", source.host))
             transfer.watch(connection.sock)
             _patient(connection.sock, self.limits.silence)
-            connection.request("GET", quote(path, safe="/:"))
+            connection.request("GET", quote(path, safe="/:"), headers=upgrade)
             answer = connection.getresponse()
-            if answer.status != HTTPStatus.OK:
+            if answer.status != (HTTPStatus.SWITCHING_PROTOCOLS if upgrade else HTTPStatus.OK):
                 reason = answer.read(REASON_LIMIT).decode(errors="replace")
                 raise Unavailable(f"{source.host}: {reason}", busy=answer.status == HTTPStatus.SERVICE_UNAVAILABLE)
-            yield Parcel(int(answer.headers.get(_SIZE, 0)), _parts(answer))
+            yield connection.sock, answer
         except (OSError, HTTPException, IdentityError) as error:
             raise Unavailable(f"{source.host} at {source.address}:{source.port}: {error or 'no answer'}") from error
         finally:
@@ -249,7 +282,7 @@ class _Server(GuardedServer):
     def stock(self, shelves: Mapping[str, Shelf], limits: ExchangeLimits) -> None:
         self.shelves = shelves
         self.limits = limits
-        self.sending = threading.BoundedSemaphore(limits.sending)
+        self.sending = {kind: threading.BoundedSemaphore(limits.sending) for kind in shelves}
 
 
 class _Handler(GuardedHandler):
@@ -263,17 +296,20 @@ class _Handler(GuardedHandler):
         shelf = self.server.shelves.get(kind)
         if shelf is None or self.peer is None:
             return self._refuse(HTTPStatus.NOT_FOUND, f"there is nothing at {self.path}")
-        if not self.server.sending.acquire(blocking=False):
-            text = f"it hands over {self.server.limits.sending} things already ([exchange] sending)"
+        if not self.server.sending[kind].acquire(blocking=False):
+            text = f"it hands over {self.server.limits.sending} {kind} already ([exchange] sending)"
             return self._refuse(HTTPStatus.SERVICE_UNAVAILABLE, text)
         try:
-            parcel = shelf(name, self.peer)
+            found = shelf(name, self.peer)
             _patient(self.connection, self.server.limits.silence)
-            self._send(parcel)
+            if isinstance(found, Parcel):
+                self._send(found)
+            else:
+                self._converse(found)
         except Unavailable as error:
             self._refuse(HTTPStatus.NOT_FOUND, str(error))
         finally:
-            self.server.sending.release()
+            self.server.sending[kind].release()
 
     def _refuse(self, status: HTTPStatus, reason: str) -> None:
         body = reason.encode()
@@ -282,6 +318,14 @@ class _Handler(GuardedHandler):
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
+
+    def _converse(self, dialogue: Dialogue) -> None:
+        self.send_response(HTTPStatus.SWITCHING_PROTOCOLS)
+        for name, value in _UPGRADE.items():
+            self.send_header(name, value)
+        self.end_headers()
+        if self.connection.recv(len(_GO)) == _GO:
+            dialogue(self.connection)
 
     def _send(self, parcel: Parcel) -> None:
         """Send in chunks, so that the other end knows whether it got all (RFC 9112, 7.1)."""

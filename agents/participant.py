@@ -13,6 +13,7 @@ from typing import Any
 
 from agents.answers import Answers
 from agents.control import Topologies
+from agents.docker.copies import Copies
 from agents.docker.images import Images
 from agents.driver import HostDriver, HostUnreachable, NodeError, NodeFacts, NodeFault, NodeHeld, NodeSilent
 from agents.exits import OUT_OF_MEMORY
@@ -56,7 +57,7 @@ class AgentParticipant(Participant):
 
     def __init__(
         self, driver: HostDriver, host: str, publish: Publish, vault: Vault, limits: AgentLimits | None = None,
-        images: Images | None = None,
+        images: Images | None = None, copies: Copies | None = None,
     ) -> None:
         self._driver = driver
         self._host = host
@@ -78,7 +79,9 @@ class AgentParticipant(Participant):
             interval=self._limits.restore_interval,
             parallel=self._limits.parallel_restores,
         )
-        self._answers = Answers(driver, self._table, host, self._used, self._limits.parallel_commands, vault, images)
+        self._answers = Answers(
+            driver, self._table, host, self._used, self._limits.parallel_commands, vault, images, copies
+        )
         self._streams = Streams(driver.inside, host)
         self._topologies = Topologies(driver, self._table)
         self._watch = HealthWatch(self._table, self.restorer.look, host, publish)

@@ -19,7 +19,8 @@ from agents.spec import NodeSpec, Volume
 
 CLUSTER, HOST, NODE, TX, ROLE = ("odyssey.cluster", "odyssey.host", "odyssey.node", "odyssey.tx", "odyssey.role")
 IMAGE, NETWORK, PATH = "odyssey.image", "odyssey.network", "odyssey.path"
-POOL, SANDBOX, WORKLOAD, VOLUME = "pool", "sandbox", "workload", "volume"
+COPIED = "odyssey.copied"  # of a volume: the host from which it came
+POOL, SANDBOX, WORKLOAD, VOLUME, RSYNC = "pool", "sandbox", "workload", "volume", "rsync"
 RESTART_COMMITTED = "unless-stopped"
 
 SANDBOX_IMAGE = "odyssey-sandbox:1"

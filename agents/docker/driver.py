@@ -14,6 +14,7 @@ from agents.connections import Connections, count
 from agents.control import ask
 from agents.docker.commands import Commands
 from agents.docker.containers import SANDBOX, TX, WORKLOAD, Listed, Owner, Policy, sandbox_name
+from agents.docker.copies import Copies
 from agents.docker.engine import DockerEngine, DockerError
 from agents.docker.errors import as_node_errors
 from agents.docker.events import EventStream
@@ -35,6 +36,7 @@ from agents.driver import (
     Stopped,
     VolumeFacts,
 )
+from agents.exchange import Exchange
 from agents.exits import how_ended
 from agents.files import NodeFiles, VolumeNotes
 from agents.health import Probe, probe
@@ -102,6 +104,10 @@ class DockerDriver(HostDriver):
         self._info: Mapping[str, Any] = {}
         self._info_until = 0.0
         self._tidied = False
+
+    def copies(self, exchange: Exchange) -> Copies:
+        """Let the volumes of this host come and go by `exchange`."""
+        return Copies(self._engine, self._owner, exchange, self._volumes)
 
     @as_node_errors
     async def open(self) -> None:

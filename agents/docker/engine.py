@@ -119,9 +119,13 @@ class DockerEngine:
         """Run `call` with the client in a thread. `what` names the action in errors, such as `start shop-app-1`."""
         return await self._in(self._calls, what, call)
 
+    def blocking(self, what: str, call: Callable[[Any], T]) -> T:
+        """As `run`, in the thread of whoever calls."""
+        return _translated(lambda: call(self._connected()), what)
+
     async def _in(self, pool: ThreadPoolExecutor, what: str, call: Callable[[Any], T]) -> T:
         loop = asyncio.get_running_loop()
-        return await finished(loop.run_in_executor(pool, lambda: _translated(lambda: call(self._connected()), what)))
+        return await finished(loop.run_in_executor(pool, self.blocking, what, call))
 
     def _connected(self) -> Any:
         with self._connecting:

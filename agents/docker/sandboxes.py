@@ -14,6 +14,7 @@ from collections.abc import Mapping
 
 from agents.docker.containers import (
     POOL,
+    RSYNC,
     SANDBOX,
     SANDBOX_IMAGE,
     Container,
@@ -40,7 +41,7 @@ class Sandboxes:
 
     async def create(self, node: str, tx: str, sysctls: Mapping[str, str]) -> str:
         """Make the sandbox of a node and return its id; DockerError `conflict`: the name is in use."""
-        await self._ensure_image()
+        await self.ensure_image()
         config = sandbox_config(node, self._owner.labels(SANDBOX, node, tx), sysctls, ipv6=self._ipv6)
         try:
             return await self._engine.create(sandbox_name(node), config)
@@ -59,13 +60,14 @@ class Sandboxes:
         return found
 
     async def remove_spare(self) -> None:
-        """Remove the sandboxes without a node that an earlier version of the agent made ahead."""
+        """Remove what an earlier agent left without a node: sandboxes that it made ahead, and what copied volumes."""
         for item in map(Listed.parse, await self._engine.containers(self._owner.filters())):
-            if item.role == POOL:
+            if item.role in (POOL, RSYNC):
                 _log.info("removing %s, which no node needs any more", item.name)
                 await self._engine.remove(item.id)
 
-    async def _ensure_image(self) -> None:
+    async def ensure_image(self) -> None:
+        """Have the image of sandboxes on this host."""
         async with self._image:
             if self._image_known:
                 return

@@ -13,7 +13,7 @@ from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from agents.docker.containers import CLUSTER, HOST, NETWORK, NODE, PATH, ROLE, TX, VOLUME, Owner
+from agents.docker.containers import CLUSTER, COPIED, HOST, NETWORK, NODE, PATH, ROLE, TX, VOLUME, Owner
 from agents.docker.engine import DockerEngine, DockerError
 from agents.driver import NodeError, VolumeFacts
 from agents.files import VolumeNotes
@@ -67,7 +67,8 @@ def volume_facts(volume: Mapping[str, Any], note: str | None, cluster: str) -> V
         return VolumeFacts(volume["Name"].rpartition("-")[0], note)
     node = labels.get(NODE, "")
     # Agents of earlier versions did not label the network.
-    return VolumeFacts(node, labels.get(NETWORK) or note or only_network(node), labels.get(PATH), labels.get(HOST))
+    network = labels.get(NETWORK) or note or only_network(node)
+    return VolumeFacts(node, network, labels.get(PATH), labels.get(HOST), unfinished=COPIED in labels and note is None)
 
 
 def _needed(spec: NodeSpec, image: Mapping[str, Any] | None) -> list[str]:
@@ -107,7 +108,11 @@ class Volumes:
         shared = {volume.name for volume in spec.volumes if volume.nfs is not None}
         names = [name for name in volumes if name not in shared and not is_nameless(name)]
         if names:
-            await in_thread(self._notes.write, names, spec.network_key)
+            await self.note(names, spec.network_key)
+
+    async def note(self, volumes: Sequence[str], network: str) -> None:
+        """Note that volumes hold the data of a network."""
+        await in_thread(self._notes.write, volumes, network)
 
     async def reasons(self, specs: Sequence[NodeSpec]) -> list[str]:
         """Tell which nodes would find data that is not known to be of their network: Docker looks at names only.
@@ -193,13 +198,13 @@ class Volumes:
             left = begun + MEASURE_SECONDS - time.monotonic()
             if left <= 0:
                 return
-            size = await _disk_usage(folders[name], left)
+            size = await disk_usage(folders[name], left)
             if size is None and name in self._sizes:
                 size = self._sizes[name].size
             self._sizes[name] = _Size(size, time.monotonic())  # also without a size: the next time others come first
 
 
-async def _disk_usage(folder: str, timeout: float) -> int | None:
+async def disk_usage(folder: str, timeout: float) -> int | None:
     """Return what a folder takes on its disk in bytes; None if that takes longer than `timeout` seconds or fails."""
     process = await asyncio.create_subprocess_exec(
         "du", "--summarize", "--one-file-system", "--block-size=1", "--", folder,

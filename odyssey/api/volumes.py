@@ -26,6 +26,7 @@ class Volumes:
 
         `size` is in bytes, `user` the container that has the volume now, and `used` when a node had it last; each is
         null where that is not known. Of a host that is not `connected` only volumes of stateful nodes are known.
+        `unfinished` is what a move has copied so far.
         """
         answers = await each(
             self._questions.agents(), lambda host: self._questions.try_ask(host, "volumes", {}, MEASURE_TIMEOUT)
@@ -41,6 +42,7 @@ class Volumes:
                 found.append({
                     "volume": name, "host": host, "node": volume.node, "platform": platform or None,
                     "network": network or None, "path": volume.path, "connected": host in told,
+                    "unfinished": volume.unfinished,
                     **{key: seen.get(key) for key in ("size", "user", "used")},
                 })  # fmt: skip
         return {"volumes": found}

@@ -139,7 +139,7 @@ class ProgressModel:
         return self._wait("; ".join(f"{name}: {text}" for name, text in message["subjects"].items()), message, now)
 
     def _fetch(self, message: Mapping[str, Any], now: float) -> list[str]:
-        """Hosts get images: how far each has come. A line is told for each tenth, and less on a terminal."""
+        """Hosts get images or volumes: how far each has come. A line is told for each tenth, and less on a terminal."""
         step = self._step_of(message)
         if step.over:
             return []
@@ -216,12 +216,12 @@ class ProgressModel:
 
 
 def _coming(host: str, told: Mapping[str, Any]) -> str:
-    """How far a host has come with an image."""
+    """How far a host has come with an image or a volume."""
     if not told:
         return f"{host} waits"
-    if not told["done"]:
+    if not told["done"] or not told["size"]:
         return f"{host} from {told['from']}"
-    share = min(99, 100 * told["done"] // max(1, told["size"]))
+    share = min(99, 100 * told["done"] // told["size"])
     return f"{host} {share}% from {told['from']}"
 
 

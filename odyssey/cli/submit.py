@@ -232,7 +232,8 @@ def require_done(answer: Mapping[str, Any]) -> None:
         return
     error: Mapping[str, Any] = answer.get("error") or {}
     if error.get("code") == "staying":
-        raise Failure(error["message"], code, advice="All others have gone. --stop-stateful stops them too")
+        advice = "All others have gone. odysseyctl volume move NODE HOST moves one; --stop-stateful stops them too"
+        raise Failure(error["message"], code, advice=advice)
     if error.get("code") == "paused":
         raise Failure(error["message"], code, advice="It waits for you: odysseyctl status names the next command")
     if error.get("code") == "superseded":

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from odyssey.deciding.outlook import NodeSeen, Outlook
-from odyssey.model.hosts import DRAINING, OPEN
+from odyssey.model.hosts import DRAINING
 from odyssey.model.platform import Network, Task
 from odyssey.model.revisions import CANARY, RUNNING, UNDOING
 from odyssey.model.state import ADMITTED, NodeState
@@ -93,7 +93,7 @@ def stuck(outlook: Outlook, network: Network) -> str | None:
         for name, host in state.networks[network.key].homes.items():
             if name in coming and host not in state.present:
                 return f"{name} waits for {host}, where the data is, and which is not connected"
-            if name in coming and state.use(host).use != OPEN:
+            if name in coming and state.use(host).stops:
                 return f"{name} waits for {host}, where the data is: it is {state.use(host).text}"
         for node in nodes:
             if node.host in state.cut:

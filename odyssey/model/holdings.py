@@ -38,13 +38,15 @@ class Needs:
 class Volume:
     """A volume of a node, which may have gone. Its network (``shop/db``) and path are None where nobody noted them.
 
-    `host` is what its host was called when the volume was made, None where an agent does not tell.
+    `host` is what its host was called when the volume was made, None where an agent does not tell. `unfinished` is a
+    copy that has not taken the place of the volume: it may be any part of it.
     """
 
     node: str
     network: str | None = None
     path: str | None = None
     host: str | None = None
+    unfinished: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +89,10 @@ class Holdings:
 
 def parse_volumes(answer: Mapping[str, Mapping[str, Any]]) -> dict[str, Volume]:
     """Read volumes by name, as an agent tells them."""
-    return {name: Volume(it["node"], it["network"], it["path"], it.get("host")) for name, it in answer.items()}
+    return {
+        name: Volume(it["node"], it["network"], it["path"], it.get("host"), it.get("unfinished", False))
+        for name, it in answer.items()
+    }
 
 
 def secrets_of(network: Mapping[str, Any]) -> frozenset[str]:

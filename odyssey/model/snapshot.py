@@ -239,11 +239,14 @@ class Snapshot:
         """How a host is used."""
         return self.uses.get(host, HostUse())
 
-    def closed(self, host: str) -> str | None:
-        """Why no new node may start on a host, None if one may."""
+    def closed(self, host: str, *, returning: bool = False) -> str | None:
+        """Why no new node may start on a host, None if one may.
+
+        One that is `returning` to its volume there is not new: cordon and drain would have let it run on.
+        """
         if host in self.cut:
             return self.cut[host]
-        if (use := self.use(host)).use != OPEN:
+        if (use := self.use(host)).use != OPEN and (use.stops or not returning):
             return use.text
         old = sorted({self.told(node.platform, node.name) for node in self.fenced.values() if node.host == host})
         return f"{', '.join(old)} of before the host was lost have to end first" if old else None

@@ -25,6 +25,7 @@ from odyssey.orchestrator.steps import Outcome, StepRunner
 from odyssey.planning.goals import Goal, plan
 from odyssey.planning.participants import expected
 from odyssey.planning.steps import (
+    CopyStep,
     DrainStep,
     FetchStep,
     Plan,
@@ -90,7 +91,7 @@ class _End:
     error: Mapping[str, Any] | None = None
     avoid: Mapping[str, str] = field(default_factory=dict)
     final: bool = False
-    """Whether all was carried out, and what was watched afterwards failed: nothing is left to lead back from."""
+    """Whether there is nothing to lead back from: what failed came before all changes, or was watched after them."""
 
     def without_a_way(self, refused: RpcError) -> _End:
         """The same end, and why no other plan was tried."""
@@ -299,7 +300,15 @@ class Engine:
             await self._calls.end(call, "failed", answer)
 
     async def _carry_out(self, work: _Work, goal: Goal, planned: Plan, before: Snapshot) -> Mapping[str, Any]:
-        planned, end = await self._reach(work, planned)
+        end = _End()
+        if (ahead := planned.ahead()) is not None:  # repairs go on meanwhile, so the rest is planned anew
+            work.placements = {}
+            await self.locks.release(work.call.id, ahead.locks)
+            end = replace(await self._steps(work, ahead), final=True)
+            if end.state == "done":
+                _, planned, before = await self._begin(work)
+        if end.state == "done":
+            planned, end = await self._reach(work, planned)
         error = end.error
         atomic = work.call.request.get("options", {}).get("atomic")
         if end.state == "failed" and not end.final and (atomic or goal.leaves_a_shell(before, self._view.documents)):
@@ -406,6 +415,10 @@ class Engine:
                 if failed := await self._runner.fetch(number, step, work.tell):
                     reasons = "; ".join(f"host {host}: {why}" for host, why in sorted(failed.items()))
                     return _End("failed", {"code": "not_brought", "message": f"{step.title}: {reasons}"}, failed)
+                continue
+            if isinstance(step, CopyStep):
+                if (why := await self._runner.copy(number, step, work.tell)) is not None:
+                    return _End("failed", {"code": "not_copied", "message": f"{step.title}: {why}"})
                 continue
             outcome = await self._transact(work, number, step)
             if await self._runner.may_succeed(outcome.record):

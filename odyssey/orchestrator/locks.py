@@ -40,9 +40,9 @@ class LockTable:
         self._holders.update(dict.fromkeys(names, holder))
         return True
 
-    async def release(self, holder: str) -> None:
-        """Free everything that `holder` has and wake those that wait."""
-        self._holders = {name: other for name, other in self._holders.items() if other != holder}
+    async def release(self, holder: str, keep: Collection[str] = ()) -> None:
+        """Free everything that `holder` has but for `keep`, and wake those that wait."""
+        self._holders = {name: other for name, other in self._holders.items() if other != holder or name in keep}
         async with self._freed:
             self._freed.notify_all()
 

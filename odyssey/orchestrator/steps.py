@@ -14,8 +14,9 @@ from odyssey.orchestrator.couriers import Couriers
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
+from odyssey.orchestrator.volumes import copy_volumes
 from odyssey.planning.participants import PARTICIPANTS
-from odyssey.planning.steps import DrainStep, FetchStep, QuietStep, TransactionStep
+from odyssey.planning.steps import CopyStep, DrainStep, FetchStep, QuietStep, TransactionStep
 from rdmp.hub import Hub
 from rdmp.participant_core import INTERRUPTED
 from rdmp.records import TxProgress, TxRecord
@@ -117,6 +118,15 @@ class StepRunner:
 
         progress({"kind": "fetch", "step": number, "title": step.title, "hosts": hosts})
         return await self._images.bring(step.images, told)
+
+    async def copy(self, number: int, step: CopyStep, progress: Progress) -> str | None:
+        """Copy the volumes of a node to another host; returns why that failed, None if it did not."""
+
+        def told(message: Mapping[str, Any]) -> None:
+            progress({"kind": "fetch", "step": number, "title": step.title, "hosts": {step.target: message}})
+
+        told({})
+        return await copy_volumes(self._hub, self._questions, step, told)
 
     async def drain(self, step: DrainStep, progress: Progress) -> None:
         """Wait until no draining node has an inbound connection, at most `step.timeout` seconds.

@@ -28,6 +28,7 @@ from odyssey.planning.documents import neighbours, reachable, service_intent
 from odyssey.planning.operations import Draft, listed
 from odyssey.planning.participants import PARTICIPANTS
 from odyssey.planning.steps import (
+    CopyStep,
     DrainStep,
     Fetch,
     FetchStep,
@@ -139,26 +140,23 @@ class Builder:
         """Let hosts get images before anything else: all at once, and where one cannot, nothing has changed yet."""
         self._fetches |= dict.fromkeys(one for one in images if one is not None)
 
-    def wait(self, step: QuietStep | WatchStep) -> None:
-        """Append the wait for a switch that shall carry nothing, or for rollouts."""
+    def wait(self, step: QuietStep | WatchStep | CopyStep) -> None:
+        """Append the wait for a switch that shall carry nothing, for rollouts, or for a copy."""
         self._steps.append(step)
 
-    def recount(self, draft: Draft, keys: Iterable[str], homes: Iterable[NodeState] = ()) -> None:
+    def recount(self, draft: Draft, keys: Iterable[str], homes: Mapping[str, Mapping[str, str]] | None = None) -> None:
         """Let a transaction store what follows from its other changes for networks whose nodes or documents change.
 
-        That is the wanted count, where new stateful nodes (`homes`) have their volumes, and who serves which part of
-        the new connections to a service address.
+        That is the wanted count, where nodes have their volumes (`homes`: hosts by network and node), and who serves
+        which part of the new connections to a service address.
         """
-        new_homes: dict[str, dict[str, str]] = {}
-        for node in homes:
-            new_homes.setdefault(node.key, {})[node.name] = node.host
         changed = set(keys)
         after = self.now.folded(draft.changes)
         for key in sorted(changed | (balanced_with(after, changed) & self.now.networks.keys())):
             state = self.now.networks[key]
             count = self.counts.get(key, state.count)
             state_then = replace(
-                state, count=count, homes={**state.homes, **new_homes.get(key, {})},
+                state, count=count, homes={**state.homes, **(homes or {}).get(key, {})},
                 returning=returning(self.now, after, replace(state, count=count)),
             )  # fmt: skip
             wanted = balanced(after, state_then)

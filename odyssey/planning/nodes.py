@@ -190,14 +190,16 @@ _TURNS = {
 }
 
 
-def start(builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], phase: str) -> None:
+def start(
+    builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], phase: str, home: str | None = None
+) -> None:
     """Append the transaction that starts nodes, each of the revision from which its definition was made.
 
-    Tasks of the revision that have not run yet run before.
+    Tasks of the revision that have not run yet run before. `home` is the host to which their volumes were copied.
     """
     for network in {network.key: network for network, _ in wanted}.values():
         run_tasks(builder, network)
-    nodes = _placed(builder, allocator, wanted, phase)
+    nodes = _placed(builder, allocator, wanted, phase, home)
     draft = Draft(titled("start standby" if phase == STANDBY else "start", nodes), ADD)
     for node in nodes:
         store_node(draft, node)
@@ -205,9 +207,12 @@ def start(builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], phas
         draft.admit(node.host, node.name, standby=phase == STANDBY)
         draft.dark(binding_document(node.name), binding(node, DARK))
         draft.intend("admit", binding_document(node.name), binding(node, phase))
+        if home is not None:
+            draft.event("volume.moved", node=node.name, host=home)
         draft.event("node.standby" if phase == STANDBY else "node.admitted", **builder.told(node))
     keys = {node.key for node in nodes}
-    builder.recount(draft, keys, [node for node in nodes if builder.network(node.key).stateful])
+    stateful = (key for key in keys if builder.network(key).stateful)
+    builder.recount(draft, keys, {key: {one.name: one.host for one in nodes if one.key == key} for key in stateful})
     builder.serve(draft, "admit")
     _specify(builder, draft, nodes)
     if phase == ADMITTED:
@@ -216,7 +221,9 @@ def start(builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], phas
     builder.add(draft, builder.options.start + healthy)
 
 
-def _placed(builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], phase: str) -> list[NodeState]:
+def _placed(
+    builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], phase: str, home: str | None
+) -> list[NodeState]:
     """The new nodes with host and address, where their images get first; all refusals together.
 
     Who has to go to a volume is placed first: the others spread around it.
@@ -225,7 +232,7 @@ def _placed(builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], ph
     images: dict[str, Image] = {}
     fetches: list[Fetch | None] = []
     faults: dict[str, Fault] = {}
-    homes, lost = _homes(builder, wanted)
+    homes, lost = _homes(builder, wanted, home)
     for network, ordinal in sorted(wanted, key=lambda one: homes.get(_named(*one)) is None):
         name = _named(network, ordinal)
         if name not in homes:
@@ -249,14 +256,14 @@ def _placed(builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], ph
     return [nodes[_named(*one)] for one in wanted]
 
 
-def _homes(builder: Builder, wanted: Sequence[Wanted]) -> tuple[dict[str, str | None], list[Fault]]:
+def _homes(builder: Builder, wanted: Sequence[Wanted], home: str | None) -> tuple[dict[str, str | None], list[Fault]]:
     """The host of each node's volume, None where it needs none or begins with a new one; and which are lost."""
     homes: dict[str, str | None] = {}
     lost: list[Fault] = []
     for network, ordinal in wanted:
         name = _named(network, ordinal)
         try:
-            homes[name] = find_home(network, name, builder.now, may_be_new=builder.options.new_volumes)
+            homes[name] = home or find_home(network, name, builder.now, may_be_new=builder.options.new_volumes)
         except PlanRefused as refused:
             lost += refused.faults  # each node has a reason of its own
     return homes, lost

@@ -161,7 +161,9 @@ class Allocator:
             return "not connected"
         if name in self._snapshot.avoid:
             return f"refused: {self._snapshot.avoid[name]}"
-        if (closed := self._snapshot.closed(name)) is not None:
+        state = self._snapshot.networks.get(network.key)
+        returning = home is not None and state is not None and node in state.returning
+        if (closed := self._snapshot.closed(name, returning=returning)) is not None:
             return closed
         if not room.host.matches(network.labels):
             return "labels do not match"

@@ -194,7 +194,45 @@ class FetchStep:
         return {"kind": "fetch", "title": self.title, "images": [asdict(one) for one in self.images]}
 
 
-Step = TransactionStep | DrainStep | QuietStep | WatchStep | FetchStep
+@dataclass(frozen=True, slots=True)
+class CopyStep:
+    """Copy the `volumes` (paths by name) of a node from `source`, whose agent listens at `exchange`, to `target`.
+
+    Only what differs is sent. The `final` copy is of volumes that nobody writes any more; with `keep` no node is about
+    to start, so it counts as finished at once.
+    """
+
+    node: str
+    network: str
+    volumes: Mapping[str, str | None]
+    source: str
+    exchange: str
+    target: str
+    final: bool = False
+    keep: bool = False
+
+    @property
+    def title(self) -> str:
+        """What the step does."""
+        what = "what changed" if self.final else f"the volumes of {self.node}"
+        return f"copy {what} from {self.source} to {self.target}"
+
+    @property
+    def locks(self) -> frozenset[str]:
+        """What it needs for itself. A host has one move at a time: another would lengthen the gap of this one."""
+        hosts = self.source, self.target
+        volumes = (f"volume/{host}/{name}" for host in hosts for name in self.volumes)
+        return frozenset((*volumes, *(f"move/{host}" for host in hosts)))
+
+    def summary(self) -> dict[str, Any]:
+        """The step as JSON."""
+        return {
+            "kind": "copy", "title": self.title, "volumes": list(self.volumes), "source": self.source,
+            "target": self.target, "final": self.final,
+        }  # fmt: skip
+
+
+Step = TransactionStep | DrainStep | QuietStep | WatchStep | FetchStep | CopyStep
 """What a plan is made of."""
 
 
@@ -221,6 +259,15 @@ class Plan:
     changes: tuple[Change, ...]
     locks: frozenset[str]
     notes: tuple[str, ...] = ()
+
+    def ahead(self) -> Plan | None:
+        """The first steps, where they change no state and may take hours: they need only locks of their own."""
+        for number, step in enumerate(self.steps, 1):
+            if isinstance(step, CopyStep):
+                return replace(self, steps=self.steps[:number], locks=step.locks)
+            if not isinstance(step, FetchStep):
+                break
+        return None
 
     def document_changes(self, participant: str) -> dict[str, Mapping[str, Any] | None]:
         """The documents of the controller or NETCONF as the whole plan changes them, for `compile`; None deletes."""

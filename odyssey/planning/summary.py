@@ -240,7 +240,8 @@ def _node_text(node: NodeState) -> str:
 def _node_change(old: NodeState, new: NodeState) -> str:
     weight = f", weight {old.weight} -> {new.weight}" if old.weight != new.weight else ""
     phase = f"{old.phase} -> {new.phase}" if old.phase != new.phase else new.phase
-    return f"{phase} on {new.host}, {new.address}{weight}"
+    host = f"{old.host} -> {new.host}" if old.host != new.host else new.host
+    return f"{phase} on {host}, {new.address}{weight}"
 
 
 def closed(before: Snapshot, after: Snapshot) -> Iterator[str]:

@@ -68,7 +68,7 @@ def _left_by(snapshot: Snapshot, node: str, names: Collection[str] | None = None
     """The volumes of a node that hosts tell, all or those with one of `names`, each with its host."""
     for host in sorted(snapshot.holdings):
         for name, volume in (snapshot.volumes_of(host) or {}).items():
-            if volume.node == node and (names is None or name in names):
+            if volume.node == node and not volume.unfinished and (names is None or name in names):
                 yield host, volume
 
 
@@ -125,6 +125,8 @@ def made(snapshot: Snapshot, node: NodeState) -> dict[str, str]:
 def volume_changes(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     """What a plan means to volumes: which are found, new, out of reach from now on, or removed."""
     starting, known, left = _starting(before, after), known_volumes(before), known_volumes(after)
+    for (host, name), volume in _copied(before, after).items():
+        yield Change("+", "volume", f"{host}/{name}", f"of {volume.node}, copied")
     for node in _stateful(after, starting):
         own = made(after, node)
         for path, name in own.items():
@@ -182,7 +184,17 @@ def _left_behind(
 
 
 def _starting(before: Snapshot, after: Snapshot) -> dict[str, NodeState]:
-    return {name: node for name, node in after.nodes.items() if name not in before.nodes}
+    """The nodes that start, but for those that bring their volumes along."""
+    moved = {volume.node for volume in _copied(before, after).values()}
+    return {name: node for name, node in after.nodes.items() if name not in before.nodes and name not in moved}
+
+
+def _copied(before: Snapshot, after: Snapshot) -> dict[At, Volume]:
+    return {
+        (host, name): volume
+        for host, held in after.holdings.items() if held is not before.holdings.get(host)
+        for name, volume in (held.volumes or {}).items() if volume != (before.volumes_of(host) or {}).get(name)
+    }  # fmt: skip
 
 
 def _stateful(after: Snapshot, starting: Mapping[str, NodeState]) -> Iterator[NodeState]:

@@ -24,6 +24,7 @@ from odyssey.planning.goals import (
     ApplyGoal,
     EnsureAbsent,
     EnsureNodes,
+    HomeGoal,
     HostGoal,
     InventoryGoal,
     LoseHostGoal,
@@ -196,6 +197,7 @@ class Node(ServiceClass):
     name: str | list[str] | None
     count: int | None
     weight: int
+    host: str
 
     @service("addNode")
     def add(self, snapshot: Snapshot) -> EnsureNodes:
@@ -249,6 +251,12 @@ class Node(ServiceClass):
             expected = f"a node of {network.key} that is admitted or standby: {', '.join(known) or 'there is none'}"
             raise PlanRefused(fault(f"{_NODE}.name", self.name, expected))
         return WeighGoal(network.platform, network.name, str(self.name), self.weight)
+
+    @service("moveVolume")
+    def move(self, snapshot: Snapshot) -> HomeGoal:
+        """The node called `name` goes to `host`, with its volumes."""
+        network = self.parent_object.existing(snapshot)
+        return HomeGoal(network.platform, network.name, str(self.name), self.host)
 
     def _names(self, network: NetworkDefinition) -> tuple[str, ...]:
         """The names that the call gives, none if it gives a number. Raises PlanRefused if one cannot be a node's."""

@@ -363,6 +363,18 @@ def docker_host(folder: Path) -> Iterator[DockerHost]:
         host.down()
 
 
+@contextlib.contextmanager
+def two_engines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[DockerHost, DockerHost]]:
+    """Two engines; the first has the image WEB."""
+    with docker_host(tmp_path_factory.mktemp("agt")) as first:
+        second = DockerHost(tmp_path_factory.mktemp("agt2"))
+        second.start_engine()
+        try:
+            yield first, second
+        finally:
+            second.stop_engine()
+
+
 @contextlib.asynccontextmanager
 async def running_agent(
     host: DockerHost, folder: Path, state: Mapping[str, Mapping[str, Any]] | None = None, name: str = "h1"

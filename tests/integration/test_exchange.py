@@ -29,7 +29,7 @@ from odyssey.security.ca import CertificateAuthority
 from rdmp.enrolment import pki_files
 from rdmp.rpc import RpcError
 from rdmp.tls import Identity
-from tests.integration.agent_support import CLUSTER, HOST, WEB, DockerHost, docker_host
+from tests.integration.agent_support import CLUSTER, HOST, WEB, DockerHost, two_engines
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -38,14 +38,8 @@ ABSENT = "sha256:" + "0" * 64
 
 @pytest.fixture(scope="module")
 def engines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[DockerHost, DockerHost]]:
-    """Two engines; the first has the image WEB."""
-    with docker_host(tmp_path_factory.mktemp("agt")) as first:
-        second = DockerHost(tmp_path_factory.mktemp("agt2"))
-        second.start_engine()
-        try:
-            yield first, second
-        finally:
-            second.stop_engine()
+    with two_engines(tmp_path_factory) as both:
+        yield both
 
 
 @pytest.fixture(scope="module")

@@ -15,6 +15,7 @@ from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.submit import CallOptions, call_options, carry_out
 from odyssey.cli.table import Column
 from odyssey.cli.text import plural, since, size
+from rdmp.texts import similar
 
 _VOLUMES = (
     Column("VOLUME", "volume"),
@@ -78,6 +79,29 @@ def rm(
     carry_out(app, "removeVolume", system | ({"platform": platform} if platform else {}), chosen)
 
 
+@volume.command()
+@click.argument("node", shell_complete=known_names("node"))
+@click.argument("host", shell_complete=known_names("host"))
+@click.option("--platform", help="Look for NODE in this platform only.", shell_complete=known_names("platform"))
+@call_options
+def move(app: App, /, node: str, host: str, platform: str | None, **options: Any) -> None:
+    """Move NODE to HOST with its volumes; it keeps name and address.
+
+    They are copied while it serves. Then it stops, what changed is copied, and it starts on HOST. If anything fails, it
+    runs on where it was. The old volumes stay until you remove them.
+    """
+    known = app.ask("volume.list", {"platform": platform or None})["volumes"]
+    found = {(item["platform"], item["network"]) for item in known if item["node"] == node and item["network"]}
+    if not found:
+        meant = similar(node, {item["node"] for item in known})
+        raise Failure(f"no volume is of a node {node} (odysseyctl volume ls){meant}", Exit.REFUSED)
+    if len(found) > 1:
+        raise Failure(f"several platforms have volumes of a node {node}: say which by --platform", Exit.REFUSED)
+    platform, network = found.pop()
+    system = {"platform": platform, "Network": {"name": network, "Node": {"name": node, "host": host}}}
+    carry_out(app, "moveVolume", system, CallOptions(**options))
+
+
 def _full(item: Mapping[str, Any]) -> str:
     return f"{item['host']}/{item['volume']}"
 
@@ -97,7 +121,7 @@ def _find(known: Sequence[Mapping[str, Any]], name: str) -> str:
 
 def _row(item: Mapping[str, Any]) -> dict[str, Any]:
     used = f"{since(item['used'])} ago" if item["used"] else None
-    state = "in use" if item["user"] else used
+    state = "unfinished copy" if item.get("unfinished") else "in use" if item["user"] else used
     return {
         **item,
         "size": None if item["size"] is None else size(item["size"]),

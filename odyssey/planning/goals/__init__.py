@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from odyssey.planning.goals.goal import Goal, plan
+from odyssey.planning.goals.homes import HomeGoal
 from odyssey.planning.goals.hosts import FenceGoal, HostGoal, LoseHostGoal, ReleaseGoal
 from odyssey.planning.goals.inventory import InventoryGoal
 from odyssey.planning.goals.maintenance import MaintenanceGoal
@@ -22,6 +23,7 @@ __all__ = [
     "EnsureNodes",
     "FenceGoal",
     "Goal",
+    "HomeGoal",
     "HostGoal",
     "InventoryGoal",
     "LoseHostGoal",

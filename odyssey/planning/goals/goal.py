@@ -54,7 +54,8 @@ class Goal(ABC):
         """Read a goal of any kind. Raises ValueError if the kind is unknown."""
         values = {name: tuple(one) if isinstance(one, list) else one for name, one in document.items()}
         if (kind := Goal.kinds.get(str(values.pop("kind", None)))) is None:
-            raise ValueError(f"there is no goal of kind {document.get('kind')!r}; there are: {', '.join(Goal.kinds)}")
+            known = ", ".join(sorted(Goal.kinds))
+            raise ValueError(f"there is no goal of kind {document.get('kind')!r}; there are: {known}")
         return kind(**values)
 
 

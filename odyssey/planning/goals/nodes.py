@@ -36,6 +36,15 @@ class NetworkGoal(Goal):
             raise PlanRefused(fault("$.data[0].System.Network.name", key, expected))
         return network
 
+    def admitted(self, snapshot: Snapshot) -> set[str]:
+        """Names of the network's admitted nodes."""
+        return {node.name for node in snapshot.admitted(network_key(self.platform, self.network))}
+
+    def wanted(self, snapshot: Snapshot) -> int:
+        """How many nodes the network shall have: some may be missing, and some beyond while others are replaced."""
+        state = snapshot.networks.get(network_key(self.platform, self.network))
+        return state.count if state is not None else 0
+
 
 @dataclass(frozen=True)
 class ResizeGoal(NetworkGoal):
@@ -65,15 +74,6 @@ class ResizeGoal(NetworkGoal):
     def named(self) -> tuple[str, ...]:
         """The nodes that shall be admitted under their names: one that still leaves has to be gone before."""
         return ()
-
-    def admitted(self, snapshot: Snapshot) -> set[str]:
-        """Names of the network's admitted nodes."""
-        return {node.name for node in snapshot.admitted(network_key(self.platform, self.network))}
-
-    def wanted(self, snapshot: Snapshot) -> int:
-        """How many nodes the network shall have: some may be missing, and some beyond while others are replaced."""
-        state = snapshot.networks.get(network_key(self.platform, self.network))
-        return state.count if state is not None else 0
 
 
 @dataclass(frozen=True)

@@ -58,6 +58,20 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
             yield fault(PATH, f"{host}/{name}", f"the agent of {host} to be connected, because it removes the volume")
 
 
+def _emptied(now: Snapshot, volumes: Mapping[At, Volume]) -> set[tuple[str, str]]:
+    """Host and node where the last of the volumes goes that keep the node there."""
+    known = known_volumes(now)
+
+    def binds(host: str, name: str, volume: Volume) -> bool:
+        if (network := now.network(volume.network or "")) is not None:
+            return name in network.volumes(volume.node).values()
+        # Without the document only the name that `stateful` gives tells such a one from what an image declared.
+        return name == volume_name(volume.node) or (host, volume_name(volume.node)) not in known
+
+    binding = {at: (at[0], volume.node) for at, volume in known.items() if binds(*at, volume)}
+    return set(binding.values()) - {place for at, place in binding.items() if at not in volumes}
+
+
 def _append(builder: Builder, volumes: Mapping[At, Volume]) -> None:
     """Append one transaction that removes volumes and forgets that nodes have them.
 
@@ -70,12 +84,9 @@ def _append(builder: Builder, volumes: Mapping[At, Volume]) -> None:
         draft.event("volume.removed", volume=name, host=host, node=volume.node)
         if now.volumes_of(host) is not None:
             draft.erase(host, name)
+    emptied = _emptied(now, volumes)
     for key, homes in now.homes().items():
-        kept = {
-            node: host
-            for node, host in homes.items()
-            if (present_name(now, node, host), volume_name(node)) not in volumes
-        }
+        kept = {node: host for node, host in homes.items() if (present_name(now, node, host), node) not in emptied}
         if kept != homes and key in now.networks:
             draft.change(network_document(key), replace(now.networks[key], homes=kept).document())
         elif kept != homes:

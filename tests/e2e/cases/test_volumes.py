@@ -60,5 +60,33 @@ async def test_nothing_that_a_node_has_written_is_lost(apply: Apply) -> None:
     client.remove_volume(f"{NODE}-data")  # as `docker volume prune` does
     refused = await world.ctl("network", "scale", "vol/db", "1", check=False)
     assert refused.code == 3 and "removed from" in refused.err and "--new-volume" in refused.err
+    await world.ctl("network", "scale", "vol/db", "1", "--new-volume")
+    await world.ctl("network", "scale", "vol/db", "0")
     await world.ctl("volume", "rm", "--unused", "--platform", "vol", "--yes")
     assert not (await world.ask("volume.list", {"platform": "vol"}))["volumes"]
+
+
+async def test_a_node_moves_with_what_it_wrote_last_and_comes_back_if_it_cannot(apply: Apply) -> None:
+    flushed = f"{STATEFUL['volume']}/flushed"
+    last_words = {"END_SECONDS": "0.2", "FLUSHED": flushed}
+    world = await apply(platform("vol", db=network(60, image=VOLUME, stateful=STATEFUL, environment=last_words)))
+    (before,), old = await world.nodes("db", "admitted"), await engine(world)
+    target = "h2" if before["host"] == "h1" else "h1"
+    new = docker.APIClient(f"unix://{world.lab.docker_socket(target)}")
+
+    new.create_container(VOLUME, name=NODE)  # in the way, which nobody sees before the start
+    failed = await world.ctl("volume", "move", NODE, target, check=False)
+    new.remove_container(NODE, v=True)
+    assert failed.code == 4 and "is undone" in failed.err
+    assert "unfinished copy" in (await world.ctl("volume", "ls")).out
+    assert run(old, f"rm {flushed}; echo kept > {BESIDE}") == ""
+
+    await world.ctl("volume", "move", NODE, target)
+    (after,) = await world.nodes("db", "admitted")
+    assert (after["host"], after["address"]) == (target, before["address"])
+    await world.ctl("volume", "rm", "--unused", "--platform", "vol", "--yes")
+    assert run(new, f"cat {BESIDE} {flushed}") == "kept\nyes"
+    left = (await world.ask("volume.list", {"platform": "vol"}))["volumes"]
+    assert [(item["host"], item["unfinished"]) for item in left] == [(target, False)] * 2
+    await world.ctl("network", "scale", "vol/db", "0")
+    await world.ctl("volume", "rm", "--unused", "--platform", "vol", "--yes")

@@ -73,7 +73,7 @@ async def test_a_volume_that_takes_long_comes_last_the_next_time(
             return None
         return 1
 
-    monkeypatch.setattr(volumes, "_disk_usage", measure)
+    monkeypatch.setattr(volumes, "disk_usage", measure)
     monkeypatch.setattr(volumes, "time", SimpleNamespace(monotonic=lambda: now))
     shelf = Volumes(Shelf(tmp_path, "big", "a", "b"), OWNER, VolumeNotes(tmp_path / "notes"))
     assert await shelf.sizes() == {}

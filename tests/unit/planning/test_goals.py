@@ -29,7 +29,7 @@ def test_goals_survive_a_restart(wish: Wish) -> None:
 
 
 def test_an_unknown_goal_is_named() -> None:
-    with pytest.raises(ValueError, match="no goal of kind 'x'; there are: maintenance, "):
+    with pytest.raises(ValueError, match="no goal of kind 'x'; there are: absent, admit, "):
         Goal.from_json({"kind": "x"})
 
 

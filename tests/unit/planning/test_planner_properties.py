@@ -15,7 +15,16 @@ from hypothesis import strategies as st
 
 from odyssey.model import Snapshot
 from odyssey.planning.goals import Goal, plan
-from odyssey.planning.steps import DrainStep, FetchStep, PlanOptions, PlanRefused, QuietStep, TransactionStep, WatchStep
+from odyssey.planning.steps import (
+    CopyStep,
+    DrainStep,
+    FetchStep,
+    PlanOptions,
+    PlanRefused,
+    QuietStep,
+    TransactionStep,
+    WatchStep,
+)
 from odyssey.services import Wish
 from tests.unit.planning.wishes import (
     add_network,
@@ -240,7 +249,7 @@ def test_a_platform_goes_in_the_reverse_order(document: Json) -> None:
     world.wish(apply_platform(document))
     drained: set[str] = set()
     for step in plan(world.state, remove_platform("shop").goal(world.state)).steps:
-        assert not isinstance(step, QuietStep | WatchStep | FetchStep)
+        assert not isinstance(step, QuietStep | WatchStep | FetchStep | CopyStep)
         if isinstance(step, DrainStep):
             drained.update(node for node, _ in step.nodes)
         elif "withdraw" in step.stages:

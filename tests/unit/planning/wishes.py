@@ -68,3 +68,7 @@ def set_maintenance(switch: str, on: bool, force: bool = False) -> Wish:
 def remove_volumes(names: tuple[str, ...], platform: str | None = None) -> Wish:
     of = {} if platform is None else {"platform": platform}
     return _wish("removeVolume", {**of, "Volume": {"name": list(names)}})
+
+
+def move_volume(platform: str, network: str, name: str, host: str) -> Wish:
+    return _node("moveVolume", platform, network, name=name, host=host)

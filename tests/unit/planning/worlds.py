@@ -22,7 +22,17 @@ from odyssey.model.naming import CONTROLLER
 from odyssey.model.profiles import PROFILES
 from odyssey.planning.documents import neighbours, reachable, whole_intent
 from odyssey.planning.goals import Goal, plan
-from odyssey.planning.steps import DrainStep, FetchStep, Plan, PlanOptions, PlanRefused, QuietStep, Step, WatchStep
+from odyssey.planning.steps import (
+    CopyStep,
+    DrainStep,
+    FetchStep,
+    Plan,
+    PlanOptions,
+    PlanRefused,
+    QuietStep,
+    Step,
+    WatchStep,
+)
 from odyssey.services import Wish
 from tests.unit.planning.wishes import apply_platform
 
@@ -176,7 +186,7 @@ class World:
                 assert node in self.containers[host]
                 assert self.state.nodes[node].phase == "draining"
             return
-        if isinstance(step, WatchStep | FetchStep):
+        if isinstance(step, WatchStep | FetchStep | CopyStep):
             return  # others do it
         assert len(step.nodes) == len(set(step.nodes)), "a node is named twice"
         assert not self.state.reserved.intersection(step.objects)

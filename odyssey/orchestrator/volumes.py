@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Has one host copy the volumes of a node from another one. The data goes from agent to agent."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from odyssey.model.holdings import Holdings
+from odyssey.orchestrator.questions import Questions
+from odyssey.planning.steps import CopyStep
+from rdmp.hub import Hub
+from rdmp.rpc import RpcError
+
+OFFER_SECONDS = 60.0
+"""How long a host may take to offer a volume: it measures it."""
+COPY_SECONDS = 86_400.0
+"""How long a step may take. Agents end a copy that stands still much sooner."""
+Told = Callable[[Mapping[str, Any]], None]
+
+
+async def copy_volumes(hub: Hub, questions: Questions, step: CopyStep, told: Told) -> str | None:
+    """Carry out the step; returns why it failed, None if it did not.
+
+    It ends when the source is lost: the target would wait minutes for one that hangs, while the node may be stopped.
+    """
+    copying = asyncio.create_task(_copy(hub, questions, step, told), name=step.title)
+    lost = asyncio.create_task(hub.until(lambda: step.source not in questions.agents(), COPY_SECONDS))
+    try:
+        await asyncio.wait([copying, lost], return_when=asyncio.FIRST_COMPLETED)
+        if not copying.done():
+            late = step.source in questions.agents()
+            return f"it took more than {COPY_SECONDS:g} s" if late else f"the agent of {step.source} was lost"
+        copying.result()
+    except RpcError as error:
+        return error.message
+    finally:
+        copying.cancel()
+        lost.cancel()
+    return None
+
+
+async def _copy(hub: Hub, questions: Questions, step: CopyStep, told: Told) -> None:
+    seen = next((peer.address for peer in hub.peers() if (peer.role, peer.name) == ("agent", step.source)), "")
+    source = {"host": step.source, "address": Holdings(exchange=step.exchange).address(seen)}
+    for name, path in step.volumes.items():
+        both = {"volume": name, "final": step.final}
+        offer = await questions.ask(step.source, "volume_offer", {**both, "to": step.target}, OFFER_SECONDS)
+        whose = {"node": step.node, "network": step.network, "path": path, "keep": step.keep}
+        params = {**both, **whose, "source": source, "size": offer["size"]}
+        await questions.ask(step.target, "volume_fetch", params, COPY_SECONDS, told)
