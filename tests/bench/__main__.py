@@ -21,7 +21,7 @@ from lab import Lab, LabError
 from lab.demo.only import only_user
 from lab.demo.world import World, WorldError
 from lab.settings import Settings
-from tests.bench import measure, starting
+from tests.bench import measure, software, starting
 from tests.bench.measure import AddNode, Bare
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -48,12 +48,14 @@ def main() -> int:
         with only_user(settings), bench_platform() as (path, document), closing(lab):
             text = asyncio.run(run(World(lab, document), path, options.repetitions))
             commands = starting.write(settings)
+            lab.ctl("platform", "rm", document["platform"], "--yes")
+            handed = asyncio.run(software.write(lab))
     except (LabError, WorldError, OSError) as error:
         print(f"bench: {error or type(error).__name__}", file=sys.stderr)
         return 255
     document_before = TARGET.read_text(encoding="utf-8") if TARGET.exists() else TITLE
     TARGET.write_text(put(document_before, text), encoding="utf-8")
-    print(text, commands, sep="\n")
+    print(text, commands, handed, sep="\n")
     print(f"written to {TARGET}")
     return 0
 
