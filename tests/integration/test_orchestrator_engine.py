@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from odyssey.config import OrchestratorLimits
-from odyssey.model.holdings import Holdings, Needs
+from odyssey.model.holdings import Holdings, Needs, Volume
 from odyssey.model.naming import CONTROLLER
 from odyssey.orchestrator.calls import PREFIX, CallBook
 from odyssey.orchestrator.decider import Decider
@@ -36,6 +36,7 @@ class Participants:
 
     def __init__(self, hosts: Iterable[str]) -> None:
         self.hosts = set(hosts)
+        self.volumes: dict[str, dict[str, Volume]] = {}
 
     def present(self) -> dict[str, float]:
         return dict.fromkeys(self.hosts | {CONTROLLER}, 0.0)
@@ -44,7 +45,8 @@ class Participants:
         return None
 
     async def holdings(self, needs: Needs) -> dict[str, Holdings]:
-        return dict.fromkeys(self.hosts, Holdings(dict.fromkeys(needs.images, "sha256:" + "0" * 64)))
+        images = dict.fromkeys(needs.images, "sha256:" + "0" * 64)
+        return {host: Holdings(images, volumes=self.volumes.get(host), exchange="[::]:7422") for host in self.hosts}
 
     def agents(self) -> frozenset[str]:
         return frozenset(self.hosts)
@@ -82,6 +84,10 @@ class Runner:
         self.given_up: list[str] = []
         self.may_go_on = asyncio.Event()
         self.may_go_on.set()
+        self.copied: asyncio.Queue[str | None] = asyncio.Queue()
+
+    async def copy(self, *_: Any) -> str | None:
+        return await self.copied.get()
 
     async def transact(self, tx: str, _number: int, step: TransactionStep, _told: Any) -> Outcome:
         await self.may_go_on.wait()
@@ -338,3 +344,18 @@ async def test_a_host_that_is_given_up_is_waited_for_by_nobody(world: World) -> 
     assert not world.runner.given_up
     await world.call("loseHost", "lose", {"Host": {"name": "h3"}})
     assert world.runner.given_up == ["h3"]
+
+
+async def test_a_network_scales_while_a_volume_is_copied_and_a_failed_move_keeps_that(world: World) -> None:
+    await world.apply(platform({"db": network(3, count=1, stateful=STATEFUL)}))
+    world.participants.volumes = {"h1": {"shop-db-1-data": Volume("shop-db-1", "shop/db")}, "h3": {}}
+    node = {"name": "db", "Node": {"name": "shop-db-1", "host": "h3"}}
+    moving = asyncio.create_task(world.call("moveVolume", "move", {"platform": "shop", "Network": node}))
+    await until(lambda: "move/h3" in world.engine.locks.taken(), "the move has begun")
+    await world.call("scaleNetwork", "more", {"platform": "shop", "Network": {"name": "db", "count": 2}})
+    for end in (None, None, "the disk is full"):
+        world.runner.copied.put_nowait(end)
+    error = (await moving)["error"]
+    assert (error["code"], error["undone"]) == ("not_copied", True) and not world.engine.locks.taken()
+    assert world.hosts() == {"shop-db-1": "h1", "shop-db-2": "h2"}
+    assert world.view.state().networks["shop/db"].count == 2
