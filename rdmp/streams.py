@@ -28,7 +28,7 @@ SMALL = 4096
 PAUSE = 0.005
 """Seconds; so a program that prints single letters makes no flood of messages, and the first one leaves at once."""
 NOTES = 64
-"""Notes that wait until somebody listens; then the oldest go."""
+"""Notes that wait until somebody listens; then the oldest go. And those that may be unanswered; more are lost."""
 
 
 class Stream(ABC):
@@ -178,12 +178,22 @@ class OpenedStream(Stream):
         self._reply = reply
         self._call = call
         self._cancel = cancel
+        self._unanswered = 0
         reply.add_done_callback(self._replied)
 
     def end(self) -> None:
         """Tell the other side that no more bytes come from here."""
         if not self._shut:
             self._send({"end": True})
+
+    def tell(self, note: Json) -> None:
+        """Lost also beyond NOTES unanswered ones: one caller must not fill a connection that others need."""
+        if not self._shut and self._unanswered < NOTES:
+            self._unanswered += 1
+            self._call({"note": note}).add_done_callback(self._heard)
+
+    def _heard(self, _: object) -> None:
+        self._unanswered -= 1
 
     async def result(self) -> Json:
         """Wait for the result of the call; raises RpcError."""

@@ -16,7 +16,7 @@ from rdmp.client import Client
 from rdmp.hub import Hub
 from rdmp.limits import Limits
 from rdmp.rpc import PeerAbsent, RpcError
-from rdmp.streams import Stream, relay
+from rdmp.streams import NOTES, Stream, relay
 from rdmp.tls import Identity
 from tests.integration.rdmp_support import FAST, Cluster, Echo, Pki, Recorder, running
 from tests.waiting import until
@@ -106,6 +106,17 @@ async def test_a_note_passes_bytes_that_nobody_reads(tmp_path: Path) -> None:
         await stream.write(b"x" * 100_000)
         stream.tell({"rows": 24, "columns": 80})
         assert await asyncio.wait_for(heard.get(), 10) == {"rows": 24, "columns": 80}
+
+
+async def test_a_flood_of_notes_ends_no_connection(tmp_path: Path) -> None:
+    heard: list[Json] = []
+    async with line(tmp_path) as (_, _, hub), hub.stream("h1", "echo", {}) as stream:
+        stream.listen(heard.append)
+        for number in range(100_000):
+            stream.tell({"rows": number})
+        await until(lambda: len(heard) == NOTES, "the first notes came back")
+        stream.tell({"signal": "INT"})
+        await until(lambda: heard[NOTES:] == [{"signal": "INT"}], "a later note came back")
 
 
 async def test_a_reader_that_stops_holds_up_the_writer_and_nothing_else(tmp_path: Path) -> None:
