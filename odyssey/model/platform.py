@@ -14,7 +14,7 @@ from odyssey.model.naming import full_key, network_key, volume_name
 from odyssey.model.revisions import CONTAINER, Recipe, Update
 
 RESOURCES: Mapping[str, Any] = {"cpus": 0.5, "memoryMiB": 256}
-"""What a node gets where the document names no resources."""
+"""What a host keeps free for a node where the document names no resources."""
 
 HEALTH: Mapping[str, float] = {"interval": 0.5, "timeout": 1.0, "deadline": 30.0, "failures": 3}
 """Seconds between checks, for one check, and until a new node must be healthy; bad checks in a row that count."""
@@ -132,6 +132,8 @@ class Network:
     container: Mapping[str, Any] = field(default_factory=dict)
     first_path: str | None = None
     checked: bool = True
+    cpu_limit: float | None = None
+    """CPUs that a node may use at most; None, as with Docker, where the document names none."""
 
     @property
     def stateful(self) -> bool:
@@ -150,7 +152,7 @@ class Network:
     @property
     def recipe(self) -> Recipe:
         """What its nodes are made from, as far as a change of it replaces them."""
-        resources = self.resources.millicpus, self.resources.memory
+        resources = self.cpu_limit, self.resources.memory
         # How often it is asked counts for new nodes; a wrong question would keep every later node from starting.
         question = {name: value for name, value in self.health.items() if self.checked and name not in HEALTH}
         volumes = frozenset(self.own_paths), self.shared
@@ -191,6 +193,7 @@ class Network:
         first = document["stateful"]["volume"] if document.get("stateful") else None
         volumes = {**({first: {}} if first is not None else {}), **document.get("volumes", {})}
         own = tuple(sorted(path for path, volume in volumes.items() if "nfs" not in volume))
+        resources = Resources.parse({**RESOURCES, **document.get("resources", {})})
         return cls(
             platform=platform,
             name=name,
@@ -203,7 +206,7 @@ class Network:
             peers=parse_ports(document["peers"]["ports"]) if "peers" in document else (),
             health={**HEALTH, **(document["health"] if "health" in document else _usual_check(served))},
             on_change={"timeout": ON_CHANGE_TIMEOUT, **on_change} if on_change else None,
-            resources=Resources.parse({**RESOURCES, **document.get("resources", {})}),
+            resources=resources,
             labels=document.get("placement", {}).get("labels", {}),
             drain_timeout=float(document.get("drain", {}).get("timeout", DRAIN_TIMEOUT)),
             secrets=document.get("secrets", {}),
@@ -225,6 +228,7 @@ class Network:
             container={part: document[part] for part in CONTAINER if part in document},
             first_path=first,
             checked="health" in document,
+            cpu_limit=resources.cpus if "cpus" in document.get("resources", {}) else None,
         )
 
 

@@ -199,7 +199,7 @@ class Recipe:
     command: tuple[str, ...] | None
     environment: Mapping[str, str] = field(default_factory=dict)
     secrets: Mapping[str, str] = field(default_factory=dict)
-    resources: tuple[int, int] = (0, 0)
+    resources: tuple[float | None, int] = (None, 0)
     health: Mapping[str, Any] = field(default_factory=dict)
     volumes: tuple[frozenset[str], Mapping[str, Any]] = (frozenset(), {})
     container: Mapping[str, Any] = field(default_factory=dict)

@@ -150,6 +150,7 @@ def node_spec(
     """All that an agent needs to start a node."""
     fabric = inventory.fabric
     attachments = inventory.hosts[node.host].attachments
+    cpus = {"cpus": network.cpu_limit} if network.cpu_limit is not None else {}
     return {
         "node": node.name,
         "platform": node.platform,
@@ -166,7 +167,7 @@ def node_spec(
         **({"secretVersions": dict(network.secret_versions)} if network.secret_versions else {}),
         **({"volumes": volumes} if (volumes := _volumes(node, network)) else {}),
         **({"container": dict(network.container)} if network.container else {}),
-        "resources": {"cpus": network.resources.cpus, "memoryMiB": network.resources.memory},
+        "resources": {**cpus, "memoryMiB": network.resources.memory},
         **({"stopGrace": network.stop_grace} if network.stop_grace is not None else {}),
         "health": dict(network.health) if network.health["type"] != "process" else None,
         "onChange": dict(network.on_change) if network.on_change is not None else None,

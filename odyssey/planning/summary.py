@@ -192,7 +192,7 @@ _FIELDS: Mapping[str, Callable[[Network], Any]] = {
     "health": lambda network: dict(network.health),
     "onChange": lambda network: network.on_change,
     "metrics": lambda network: network.metrics,
-    "resources": lambda network: (network.resources.cpus, network.resources.memory),
+    "resources": lambda network: (network.cpu_limit or "any", network.resources.memory),
     "placement": lambda network: dict(network.labels),
     "drain": lambda network: network.drain_timeout,
     "stopGrace": lambda network: network.stop_grace,

@@ -11,6 +11,7 @@ import pytest
 
 from odyssey.model import Snapshot
 from odyssey.model.holdings import Holdings
+from odyssey.planning.documents import node_spec
 from odyssey.planning.goals import ScaleGoal, plan
 from odyssey.planning.images import registry_of
 from odyssey.planning.steps import PlanRefused
@@ -319,3 +320,11 @@ def test_a_network_that_spreads_leaves_hosts_to_those_that_it_talks_to() -> None
 def test_networks_that_do_not_talk_share_hosts() -> None:
     state = apply(platform({"a": network(1, count=1), "b": network(2, count=1)}), mute(1))
     assert hosts_of(state, "shop/a") == hosts_of(state, "shop/b") == {"h1": 1}
+
+
+@pytest.mark.parametrize("said", [{"memoryMiB": 64}, {"cpus": 0.5, "memoryMiB": 64}])
+def test_processors_are_kept_free_always_and_limited_only_where_the_document_says_so(said: Json) -> None:
+    state = apply(platform({"app": network(1, resources=said)}))
+    found = state.network("shop/app")
+    assert found is not None and state.inventory is not None and found.resources.cpus == 0.5
+    assert node_spec(state.nodes["shop-app-1"], found, state.inventory, {})["resources"] == said
