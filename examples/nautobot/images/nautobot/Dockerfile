@@ -9,9 +9,8 @@ ENV HOME=/opt/nautobot NAUTOBOT_ROOT=/opt/nautobot NAUTOBOT_INSTALLATION_METRICS
 USER nautobot
 WORKDIR /opt/nautobot
 COPY --chown=999:999 uwsgi.ini ./
-RUN nautobot-server init && nautobot-server collectstatic --no-input --verbosity 0 \
- && openssl req -new -newkey rsa:2048 -days 3650 -nodes -x509 -subj /CN=nautobot.local -keyout nautobot.key -out nautobot.crt
+RUN nautobot-server init && nautobot-server collectstatic --no-input --verbosity 0
 HEALTHCHECK --interval=5s --timeout=5s --start-period=5s --retries=1 CMD curl --fail http://localhost:8080/health/ || exit 1
-EXPOSE 8080 8443
+EXPOSE 8080
 ENTRYPOINT ["/docker-entrypoint.sh"]
 CMD ["nautobot-server", "start", "--ini", "/opt/nautobot/uwsgi.ini"]

@@ -18,9 +18,6 @@ if [ "$1" = postgres ] && [ ! -s "$PGDATA/PG_VERSION" ]; then
   pg_ctl --wait --options="-c listen_addresses=''" start
   database=${POSTGRES_DB:-$user}
   [ "$database" = postgres ] || createdb --username="$user" "$database"
-  for file in /docker-entrypoint-initdb.d/*.sql; do
-    [ ! -e "$file" ] || psql --username="$user" --dbname="$database" --set=ON_ERROR_STOP=1 --file="$file"
-  done
   pg_ctl --wait --mode=fast stop
 fi
 exec "$@"
