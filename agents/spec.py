@@ -14,7 +14,7 @@ from typing import Any, Literal
 import schemas
 
 Phase = Literal["admitted", "standby"]
-HealthKind = Literal["http", "tcp", "command", "control", "task"]
+HealthKind = Literal["http", "tcp", "command", "image", "control", "task"]
 LinkMode = Literal["up", "admitted"]
 
 DEFAULT_INTERVAL = 0.2  # seconds between two health checks

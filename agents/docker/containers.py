@@ -223,6 +223,7 @@ def workload_config(
         "Image": image_id,
         "Labels": {**labels, IMAGE: spec.image},
         "Env": [f"{key}={value}" for key, value in {**_environment(spec), **paths.variables}.items()],
+        "Healthcheck": {"Test": ["NONE"]},  # the agent checks; nobody would read what the engine finds
         "HostConfig": {
             "NetworkMode": f"container:{sandbox}",
             "CapDrop": ["ALL"],
@@ -291,6 +292,14 @@ def is_init(
     words = [*(entrypoint if entrypoint is not None else config.get("Entrypoint") or ()), *command]
     name = words[0].rpartition("/")[2] if words else ""
     return name.endswith("init") or name in ("systemd", "tini")
+
+
+def health_command(image: Mapping[str, Any] | None) -> tuple[str, ...]:
+    """Return the command of an image's HEALTHCHECK (as `inspect` shows the image); empty if it has none."""
+    config = (image or {}).get("Config") or {}
+    form, *words = (config.get("Healthcheck") or {}).get("Test") or ("NONE",)
+    shell = config.get("Shell") or ("/bin/sh", "-c")
+    return (*shell, *words) if form == "CMD-SHELL" else tuple(words)
 
 
 def _environment(spec: NodeSpec) -> dict[str, str]:

@@ -7,13 +7,14 @@ import asyncio
 import logging
 import time
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from agents.connections import Connections, count
 from agents.control import ask
 from agents.docker.commands import Commands
-from agents.docker.containers import SANDBOX, TX, WORKLOAD, Listed, Owner, Policy, sandbox_name
+from agents.docker.containers import SANDBOX, TX, WORKLOAD, Listed, Owner, Policy, health_command, sandbox_name
 from agents.docker.copies import Copies
 from agents.docker.engine import DockerEngine, DockerError
 from agents.docker.errors import as_node_errors
@@ -230,8 +231,14 @@ class DockerDriver(HostDriver):
             except (NodeSilent, NodeFault) as error:
                 return Probe(False, error.reason)
             return Probe(True, "the control channel says so")
+        health = spec.health
+        if health.kind == "image":
+            command = health_command(await self._engine.image(spec.image_id or spec.image))
+            if not command:
+                raise NodeFault(f'image {spec.image} has no HEALTHCHECK: say another "health"')
+            health = replace(health, kind="command", command=command)
         with self._containers.open_namespace(sandbox) as namespace:
-            found = await probe(spec.health, spec.attachment.address, namespace, run)
+            found = await probe(health, spec.attachment.address, namespace, run)
         if found.ok and spec.health.kind == "tcp" and await self._paused(spec.node):
             return _PAUSED  # the kernel accepts connections for it
         return found

@@ -13,6 +13,7 @@ from odyssey.compose.draft import Draft, Json, Options, tidy
 from odyssey.compose.errors import ComposeError
 from odyssey.compose.files import Look
 from odyssey.compose.finish import checked, memory, outbound, renamed
+from odyssey.compose.health import awaited
 from odyssey.compose.jobs import give_jobs
 from odyssey.compose.keys import convert
 from odyssey.compose.project import Project
@@ -44,6 +45,7 @@ def imported(project: Project, look: Look, options: Options) -> Imported:
         drafts[name] = Draft(name, network, service, project, options, look)
         convert(drafts[name])
         memory(drafts[name])
+    awaited(drafts)
     jobs = give_jobs(drafts)
     drafts = {name: draft for name, draft in drafts.items() if name not in jobs}
     if not drafts:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from odyssey.compose import shapes
@@ -22,23 +23,35 @@ def health(draft: Draft, value: Json) -> None:
         draft.changed("healthcheck", "none: a node is healthy while its process runs")
         return
     if not test:
-        draft.impossible("healthcheck", "the test is that of the image, which nobody can see here: say test")
+        draft.document["health"] = {"type": "image", **_times(value)}
+        draft.changed("healthcheck", "the command of the image's HEALTHCHECK, without its times")
         return
     words = [shapes.text(word) for word in test[1:]]
     if not words:
         draft.impossible("healthcheck", f"the test {test[0]} has no command")
         return
+    command = ["/bin/sh", "-c", words[0]] if test[0] == "CMD-SHELL" else words
+    draft.document["health"] = {"type": "command", "command": command, **_times(value)}
+    draft.taken("healthcheck")
+
+
+def awaited(drafts: Mapping[str, Draft]) -> None:
+    """A service for whose health another one waits, and that says no check, has one in its image: Compose needs it."""
+    for user in drafts.values():
+        for name, how in user.service.get("depends_on", {}).items():
+            if how["condition"] == "service_healthy" and name in drafts and "health" not in drafts[name].document:
+                health(drafts[name], {})
+
+
+def _times(value: Json) -> Json:
     interval, failures = shapes.seconds(value.get("interval", _INTERVAL)), shapes.number(value.get("retries", _RETRIES))
     begin = shapes.seconds(value.get("start_period", "0s"))
-    draft.document["health"] = {
-        "type": "command",
-        "command": ["/bin/sh", "-c", words[0]] if test[0] == "CMD-SHELL" else words,
+    return {
         "interval": _bounded(interval),
         "timeout": _bounded(shapes.seconds(value.get("timeout", _TIMEOUT))),
         "deadline": _bounded(max(PATIENCE, begin + interval * failures)),
         "failures": min(100, max(1, failures)),
     }
-    draft.taken("healthcheck")
 
 
 def usual(port: int) -> Json:

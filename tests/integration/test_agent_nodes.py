@@ -329,6 +329,20 @@ async def test_other_health_checks(agent: Agent, health: dict[str, Any] | None) 
     assert (await agent.participant.observe())["nodes"]["shop-app-1"]["state"] == "running"
 
 
+@pytest.mark.parametrize("check", ["test -e /ready", '["test", "-e", "/ready"]'], ids=["shell", "words"])
+async def test_a_node_waits_for_the_healthcheck_of_its_image(host: DockerHost, agent: Agent, check: str) -> None:
+    host.client.commit(host.client.create_container(WEB), "agt-checked", "1", changes=f"HEALTHCHECK CMD {check}")
+    command = ["sh", "-c", "sleep 1; echo ready; : > /ready; exec sleep 1000"]
+    await agent.add("t1", node_spec(image="agt-checked:1", command=command, health={"type": "image"}))
+    assert b"ready" in host.client.logs("shop-app-1")
+    assert "Health" not in host.client.inspect_container("shop-app-1")["State"], "the engine does not check too"
+
+
+async def test_a_healthcheck_that_the_image_lacks_is_refused(agent: Agent) -> None:
+    with pytest.raises(Refused, match="has no HEALTHCHECK"):
+        await agent.participant.prepare(agent.transaction("t1", operation([node_spec(health={"type": "image"})])))
+
+
 @pytest.mark.parametrize("health", [{"type": "tcp", "port": 8080}, None], ids=["tcp", "none"])
 async def test_a_paused_standby_node_is_not_admitted(
     host: DockerHost, agent: Agent, health: dict[str, Any] | None

@@ -335,6 +335,20 @@ def test_keys_with_a_word_of_their_own(said: str, found: Json) -> None:
     assert {key: made_of.get(key) for key in found} == found
 
 
+@pytest.mark.parametrize(
+    ("condition", "said", "kind"),
+    [
+        ("healthy", "", "image"),
+        ("healthy", "healthcheck: {test: ask}", "command"),
+        ("started", "healthcheck: {interval: 2s}", "image"),
+        ("started", "", "tcp"),
+    ],
+)
+def test_the_check_of_the_image_counts_where_the_file_relies_on_it(condition: str, said: str, kind: str) -> None:
+    web = f"web: {{image: nginx, depends_on: {{app: {{condition: service_{condition}}}}}}}"
+    assert networks(f"services:\n  {web}\n  app: {{image: app, expose: [80], {said}}}")["app"]["health"]["type"] == kind
+
+
 def test_a_job_that_others_wait_for_is_a_task_of_theirs() -> None:
     text = (
         "services:\n  app: {image: app, depends_on: {job: {condition: service_completed_successfully}}}\n"
