@@ -44,7 +44,6 @@ def imported(project: Project, look: Look, options: Options) -> Imported:
         network = tidy(name, {draft.network for draft in drafts.values()})
         drafts[name] = Draft(name, network, service, project, options, look)
         convert(drafts[name])
-        memory(drafts[name])
     awaited(drafts)
     jobs = give_jobs(drafts)
     drafts = {name: draft for name, draft in drafts.items() if name not in jobs}
@@ -53,6 +52,7 @@ def imported(project: Project, look: Look, options: Options) -> Imported:
     talks = decide(drafts, everybody=options.everybody)
     _depend(drafts, talks)
     for draft in drafts.values():
+        memory(draft)
         renamed(draft, drafts.values())
         checked(draft, talks)
         outbound(draft)

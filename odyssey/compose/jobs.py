@@ -9,6 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from odyssey.compose.draft import Draft, Json
 
 _DONE = "service_completed_successfully"
+_TIMEOUT = 3600
+"""Seconds that a task may take: Compose waits for ever, and the first migration of a large application is long."""
 
 
 def give_jobs(drafts: Mapping[str, Draft]) -> dict[str, Draft]:
@@ -29,10 +31,11 @@ def give_jobs(drafts: Mapping[str, Draft]) -> dict[str, Draft]:
                 own.append((job.network, job.document["command"]))
                 needs = {**job.service.get("depends_on", {}), **user.service["depends_on"]}
                 user.service = {**user.service, "depends_on": needs}
-                job.changed("command", f"a task of {user.network}, with its environment, before new nodes serve")
+                job.changed("command", f"a task of {user.network}, with its variables and limits, before new nodes")
         own += [("start", command) for command in user.hooks]
         if own:
             user.document["tasks"] = _tasks(own)
+            user.guessed("pre_start" if user.hooks else "depends_on", f"a task may take {_TIMEOUT} s")
     for name in jobs.keys() - owners.keys():
         text = 'ends, and so is no network; run it by hand, or as one of the "tasks" of one with its image'
         jobs[name].impossible("command", text)
@@ -55,10 +58,10 @@ def _tasks(commands: Sequence[tuple[str, list[str]]]) -> Json:
     """Tasks that run one after the other: in the order of their names, which end with a letter."""
     if len(commands) == 1:
         name, command = commands[0]
-        return {name if name[-1].isalpha() else f"{name}-task": {"command": command}}
+        return {name if name[-1].isalpha() else f"{name}-task": {"command": command, "timeout": _TIMEOUT}}
     letters = string.ascii_lowercase
     return {
-        f"step-{'z' * (number // 26)}{letters[number % 26]}": {"command": command}
+        f"step-{'z' * (number // 26)}{letters[number % 26]}": {"command": command, "timeout": _TIMEOUT}
         for number, (_, command) in enumerate(commands)
     }
 

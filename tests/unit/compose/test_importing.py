@@ -324,7 +324,7 @@ def test_a_project_of_which_nothing_goes_on_running_is_refused() -> None:
         ("stop_signal: '9'", {"stopSignal": "KILL"}),
         ("stop_grace_period: 1m0.5s", {"stopGrace": 61}),
         ("working_dir: /srv/", {"workingDirectory": "/srv"}),
-        ("pre_start: [{command: migrate all}]", {"tasks": {"start": {"command": ["migrate", "all"]}}}),
+        ("pre_start: [{command: migrate all}]", {"tasks": {"start": {"command": ["migrate", "all"], "timeout": 3600}}}),
         ("logging: {options: {max-size: 20m}}", {"logs": {"maxMiB": 20}}),
         ("deploy: {update_config: {parallelism: 2, failure_action: pause, monitor: 10s}}",
          {"update": {"maxSurge": 2, "soak": 10.0, "onFailure": "pause"}}),
@@ -355,7 +355,7 @@ def test_a_job_that_others_wait_for_is_a_task_of_theirs() -> None:
         "  job: {image: IMAGE, command: migrate, depends_on: [db]}\n  db: {image: postgres}"
     )
     found = networks(text.replace("IMAGE", "app"))
-    assert list(found) == ["app", "db"] and found["app"]["tasks"] == {"job": {"command": ["migrate"]}}
+    assert list(found) == ["app", "db"] and found["app"]["tasks"] == {"job": {"command": ["migrate"], "timeout": 3600}}
     assert "db" in found["app"]["dependsOn"], "the task needs it"
     other = made(text.replace("IMAGE", "other"))
     assert "tasks" not in other.document["networks"]["app"]
@@ -372,7 +372,9 @@ def test_jobs_run_one_after_the_other_and_once() -> None:
     )
     networks = found.document["networks"]
     assert list(networks) == ["app", "worker"] and "tasks" not in networks["worker"]
-    assert networks["app"]["tasks"] == {"step-a": {"command": ["make"]}, "step-b": {"command": ["seed"]}}
+    commands = {name: task["command"] for name, task in networks["app"]["tasks"].items()}
+    assert commands == {"step-a": ["make"], "step-b": ["seed"]}
+    assert sum("limit of memory" in note.text for note in found.report.of(Kind.GUESSED)) == len(networks)
     assert any("does not hold up" in note.text for note in found.report.of(Kind.GUESSED))
 
 
