@@ -335,7 +335,7 @@ class AgentParticipant(Participant):
 
     async def _stop(self, operation: Operation, tx: str) -> Effect:
         tasks = {spec.node: spec for spec in operation.start if spec.node in operation.stop}
-        for spec in tasks.values():  # it has ended, and nothing of it is kept
+        for spec in tasks.values():  # it has ended, and only its log is kept
             await self._discard(spec, tx)
         standing = [name for name in operation.stop if name not in tasks]
         self._table.stopping(standing)

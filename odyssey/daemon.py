@@ -173,7 +173,7 @@ def _assemble(
         ImageQueries(state.view, questions, images), EventQueries(state.events),
         Deciding(decider, state.events),
     )  # fmt: skip
-    api.open(parts, forwarding(questions), Inside(state.view, state.events, hub, roles, runs))
+    api.open(parts, forwarding(questions), Inside(state.view, state.events, hub, roles, runs, engine.starting))
     return hub, bus, leadership, (decider.run, leadership.run, certificates.watch, couriers.run, images.run)
 
 

@@ -52,7 +52,7 @@ class Deciding:
         if (event := await farewell(self._events, name)) is None:
             raise RpcError("not_found", f"there is no node {name} (odysseyctl node ls){similar(name, state.nodes)}")
         key = network_key(event.data["platform"], event.data["network"])
-        why = event.data.get("reason", "somebody removed it")
+        why = "its task is done" if event.topic == "task.done" else event.data.get("reason", "somebody removed it")
         return {
             "node": name, "verdict": "gone", "reason": f"{why} ({event.time})", "host": event.data["host"],
             "network": key, "phase": "retired", "waits": self._decider.waits.get(key),

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -40,8 +40,11 @@ class Inside:
     """
 
     def __init__(
-        self, view: StateView, events: EventLog, hub: Hub, roles: tuple[AccessRole, ...], runs: Runs
-    ) -> None:
+        self, view: StateView, events: EventLog, hub: Hub, roles: tuple[AccessRole, ...], runs: Runs,
+        starting: Callable[[str], Json | None],
+    ) -> None:  # fmt: skip
+        """`starting` gives the document of a node that is not decided yet, such as that of a task."""
+        self._starting = starting
         self._view = view
         self._events = events
         self._hub = hub
@@ -76,8 +79,8 @@ class Inside:
         return {**result, "gone": True} if place.gone else result
 
     async def _place(self, node: str, *, gone: bool, before: bool) -> _Place | None:
-        """Where a node is; with `gone` also where it was, and with `before` that of an earlier node of the name."""
-        found = self._view.documents.get(f"node/{node}")
+        """Where a node is; with `gone` also where it starts or was, and with `before` an earlier one of the name."""
+        found = self._view.documents.get(f"node/{node}") or (self._starting(node) if gone else None)
         if found is not None and not before:
             return _Place(found["platform"], found["network"], found["host"], gone=False)
         event = await farewell(self._events, node, before=before) if gone else None

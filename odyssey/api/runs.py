@@ -58,10 +58,11 @@ class Runs:
             ending.add_done_callback(self._ending.discard)
 
     async def _converse(self, by: str, node: str, work: asyncio.Task[Json], params: Json, near: Stream) -> Json:
-        while (host := self._engine.host_of(node)) is None:
+        while (placed := self._engine.starting(node)) is None:
             if work.done():
                 raise _reason(work)
             await asyncio.sleep(_POLL)
+        host = placed["host"]
         near.tell({"node": node, "host": host})
         await self._hub.publish("inside.run", {"node": node, "host": host, "by": by, **told(params)})
         said = {key: value for key, value in params.items() if key not in ("platform", "network")}

@@ -192,10 +192,9 @@ class Engine:
             with contextlib.suppress(TimeoutError):
                 await self.locks.wait(min(left, self._limits.settle_interval))
 
-    def host_of(self, node: str) -> str | None:
-        """Where a node is about to start; None if none of that name is."""
-        placed = self._placed().get(node_document(node))
-        return None if placed is None else str(placed["host"])
+    def starting(self, node: str) -> Mapping[str, Any] | None:
+        """The document of a node that is about to start; None if none of that name is."""
+        return self._placed().get(node_document(node))
 
     def give_up(self, node: str, reason: str) -> None:
         """End the start of a node that nobody asked for, unless it is decided."""

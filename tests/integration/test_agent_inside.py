@@ -220,6 +220,14 @@ async def test_the_last_lines_of_a_node_that_has_gone_are_kept(hub: Hub, agent: 
     assert await logs(hub, gone=True, until="2020-01-01T00:00:00.000000000Z") == []
 
 
+async def test_the_last_lines_of_a_task_are_kept(hub: Hub, agent: Agent) -> None:
+    spec = node_spec(9, command=["echo", "migrated"], health={"type": "task", "deadline": 60})
+    task = agent.transaction("t2", operation([spec], stop={"nodes": [spec["node"]]}))
+    await agent.participant.prepare(task)
+    await agent.commit(task)
+    assert await logs(hub, node=spec["node"], gone=True) == [b"migrated\n"]
+
+
 async def test_files_go_out_and_in(hub: Hub) -> None:
     async with hub.stream("h1", "cp", {"node": NODE, "path": "/etc", "to": "here"}) as stream:
         with tarfile.open(fileobj=io.BytesIO(await output(stream))) as archive:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -140,3 +141,29 @@ async def test_a_node_that_does_not_start_tells_why(shop: Orchestra, app: Client
         shop.members[host].refusal = "the disk is full"
     error = await refusal(app, "run", platform="shop", network="app", command=["true"])
     assert "the disk is full" in error.message
+
+
+async def test_the_log_of_a_task_is_found_while_it_runs_and_afterwards(shop: Orchestra, app: Client) -> None:
+    async def log() -> Json:
+        async with app.stream("logs", {"node": "shop-app-migrate"}) as stream:
+            await stream.read()
+            stream.end()
+            return await stream.result()
+
+    ended, hosts = asyncio.Event(), [shop.members[host] for host in HOSTS]
+    for host in hosts:
+        host.gates["prepare"] = ended
+        host.seen.clear()
+    document = copy.deepcopy(PLATFORM)
+    document["networks"]["app"]["tasks"] = {"migrate": {"command": ["migrate"]}}
+    applying = asyncio.create_task(shop.serve("addPlatform", "task", {"document": document}))
+    await until(lambda: any(host.seen for host in hosts))
+    assert "gone" not in await log()
+    assert (await refusal(app, "exec", node="shop-app-migrate", command=["sh"])).code == "forbidden"
+    ended.set()
+
+    async def gone() -> bool:
+        return "gone" in await log()
+
+    await until(gone)
+    applying.cancel()
