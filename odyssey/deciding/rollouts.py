@@ -39,6 +39,8 @@ def turn(outlook: Outlook, network: Network, members: Sequence[Member]) -> Turn 
     there = len(admitted) >= count and all(one.revision == rollout.wanted and one.proven for one in admitted)
     if rollout.state == UNDOING:
         return _undone(outlook, network, rollout, there=there)
+    if (same := _unprepared(outlook, network, rollout)) is not None:
+        return same
     if (why := _failed(outlook, network, rollout)) is not None:
         if network.update.undoes and rollout.before != rollout.to:
             return Turn(UNDOING, why, revision=rollout.to, outcome=BAD)
@@ -46,6 +48,27 @@ def turn(outlook: Outlook, network: Network, members: Sequence[Member]) -> Turn 
     if rollout.state == CANARY:
         return _judged(outlook, network, rollout, admitted)
     return Turn(DONE, revision=rollout.to, outcome=GOOD) if there else None
+
+
+def _unprepared(outlook: Outlook, network: Network, rollout: Rollout) -> Turn | None:
+    """Stop as a needed network did whose tasks for the same new image are not done: a worker needs the migration too.
+
+    The revision is not called bad, so the apply that mends the task brings it again.
+    """
+    state = outlook.state
+
+    def image(key: str, number: int) -> tuple[str, str | None] | None:
+        made = state.made(key, number)
+        return None if made is None else (made.image, made.image_id)
+
+    for key in sorted(network.ordered):
+        other = state.rollout(key)
+        tasks = state.undone_tasks(key, other.to) if other.state in (PAUSED, UNDOING, FAILED) else ()
+        if tasks and image(network.key, rollout.to) == image(key, other.to) != image(key, other.before):
+            why = f"task {tasks[0].name} of {key} has not succeeded for the same image"
+            undoes = other.state != PAUSED and network.update.undoes and rollout.before != rollout.to
+            return Turn(UNDOING, why) if undoes else Turn(PAUSED, why, rollout.judged)
+    return None
 
 
 def _judged(outlook: Outlook, network: Network, rollout: Rollout, admitted: Sequence[Member]) -> Turn | None:

@@ -119,6 +119,27 @@ def test_a_network_says_for_which_other_one_its_update_waits() -> None:
     assert cluster.go(3).waits["shop/app"] == "shop/db is updated first"
 
 
+@pytest.mark.parametrize("failure", ["undo", "pause"])
+def test_no_user_gets_an_image_whose_migration_failed_until_that_is_mended(failure: str) -> None:
+    def document(image: str, command: str) -> Json:
+        uses = {"app": opening(80)}
+        return platform({
+            "app": network(1, image=image, tasks={"migrate": {"command": [command]}}, update={"onFailure": failure}),
+            "worker": network(2, image=image, dependsOn=uses),
+            "web": network(3, environment={"V": image}, dependsOn=uses),
+        })  # fmt: skip
+
+    cluster = Cluster(running(document("demo:1", "right")))
+    cluster.world.wish(apply_platform(document("shop-app:1", "wrong")))
+    cluster.tries["shop/app/2"] = Tries(1, cluster.now + 1, "exit code 1")
+    cluster.go(60)
+    assert [cluster.revisions(name) for name in ("app", "worker", "web")] == [{1}, {1}, {2}]
+    assert "task migrate of shop/app" in cluster.world.state.rollout("shop/worker").reason
+    cluster.world.wish(apply_platform(document("shop-app:1", "right")))
+    cluster.go(60)
+    assert (cluster.revisions(), cluster.revisions("worker")) == ({3}, {2 if failure == "undo" else 1})
+
+
 def test_the_same_document_again_only_watches_the_rollout() -> None:
     cluster = updating()
     again = plan(cluster.world.state, apply_platform(app("2")).goal(cluster.world.state))
