@@ -72,12 +72,13 @@ class Load:
         timeout: float = 8.0,
         fields: Sequence[str] = (),
         keep: int = 0,
+        headers: Sequence[str] = (),
     ) -> None:
         """With `keep` so many connections are kept; else each request has a new one."""
         self._command = [
             "nsenter", f"--net={namespace}", sys.executable, "-I", str(PROGRAM),
             f"--rate={rate}", f"--timeout={timeout}", *(f"--field={name}" for name in fields),
-            *(("--keep", f"--workers={keep}") if keep else ()), *urls,
+            *(("--keep", f"--workers={keep}") if keep else ()), *(f"--header={line}" for line in headers), *urls,
         ]  # fmt: skip
         self._process: asyncio.subprocess.Process | None = None
         self._reader: asyncio.Task[None] | None = None

@@ -28,6 +28,7 @@ import threading
 import time
 import urllib.parse
 from collections import Counter
+from collections.abc import Sequence
 from typing import Any
 
 TICK = 0.25  # s between two reports
@@ -38,9 +39,11 @@ class Load:
     """Sends requests at a fixed rate from a pool of threads and counts what becomes of them."""
 
     def __init__(
-        self, urls: list[str], *, rate: float, workers: int, timeout: float, fields: list[str], keep: bool = False
-    ) -> None:
+        self, urls: list[str], *, rate: float, workers: int, timeout: float, fields: list[str], keep: bool = False,
+        headers: Sequence[str] = (),
+    ) -> None:  # fmt: skip
         self._keep = keep
+        self._headers = dict(line.split(": ", 1) for line in headers) | ({} if keep else {"Connection": "close"})
         self._kept = threading.local()
         self._targets = itertools.cycle([self._parse(url) for url in urls])
         self._interval = 1.0 / rate
@@ -122,7 +125,7 @@ class Load:
         connection = self._connection(host, port)
         closes = True
         try:
-            connection.request("GET", path, headers={} if self._keep else {"Connection": "close"})
+            connection.request("GET", path, headers=self._headers)
             answer = connection.getresponse()
             body = answer.read()
             closes = answer.will_close
@@ -202,10 +205,11 @@ def main() -> None:
     parser.add_argument("--timeout", type=float, default=8.0, help="seconds for connecting and for each read")
     parser.add_argument("--field", action="append", default=[], help="a field that the JSON answer must have")
     parser.add_argument("--keep", action="store_true", help="keep connections until an answer says close")
+    parser.add_argument("--header", action="append", default=[], help="'Name: value', sent with each request")
     options = parser.parse_args()
     load = Load(
         options.urls, rate=options.rate, workers=options.workers, timeout=options.timeout, fields=options.field,
-        keep=options.keep,
+        keep=options.keep, headers=options.header,
     )  # fmt: skip
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: load.stop.set())
