@@ -60,6 +60,8 @@ def _resources(draft: Draft, value: Json, key: str) -> None:
     for name, rule in (("memory", memory), ("cpus", processors)):
         if name in limits or name in reserved:
             rule(draft, limits.get(name, reserved.get(name)), key)
+        if name in reserved and name not in limits:
+            draft.changed(f"{key}.reservations.{name}", "is its limit, too; say limits if it needs more")
     if "pids" in limits:
         draft.impossible(f"{key}.limits.pids", '"ulimits": {"nproc": N} limits the processes of a user')
     for name in ("devices", "generic_resources"):

@@ -389,3 +389,8 @@ def test_what_is_made_fits_the_schema_and_plans() -> None:
     document = made(SHOP).document
     schemas.check("platform", document)
     assert planned(document) == 4
+
+
+def test_a_reservation_that_becomes_a_limit_is_told() -> None:
+    found = made("services:\n  app: {image: app, deploy: {resources: {reservations: {cpus: '0.25'}}}}")
+    assert any("is its limit, too" in note.text for note in found.report.of(Kind.CHANGED))
