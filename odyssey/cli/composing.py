@@ -81,8 +81,8 @@ def _value(said: Mapping[str, Any], name: str, project: Project) -> bytes:
         try:
             with open(said["file"], "rb") as file:
                 return checked(file.read(LARGEST + 1), said["file"])
-        except OSError as error:
-            text = f"cannot read {said['file']}, which has secret {name}: {error.strerror}"
+        except (OSError, ValueError) as error:
+            text = f"cannot read {said['file']}, which has secret {name}: {getattr(error, 'strerror', error)}"
             raise Failure(text, Exit.REFUSED) from error
     if "environment" in said:
         return checked(project.variables.get(said["environment"], "").encode(), f"variable {said['environment']}")

@@ -32,7 +32,7 @@ def looking() -> Callable[[str], File | Folder | None]:
 def _at(path: Path) -> File | Folder | None:
     try:
         return _folder(path) if path.is_dir() else _file(path)
-    except FileNotFoundError:
+    except (FileNotFoundError, ValueError):  # or a name that no file can have
         return None
     except OSError:  # somebody else's, or no file at all: it is there, and has nothing for us
         return File(None)
@@ -52,6 +52,8 @@ def _folder(folder: Path) -> Folder:
         for name in sorted(names):
             path = Path(place, name)
             if not path.exists():  # a link to nothing, such as an editor makes
+                continue
+            if not path.resolve().is_relative_to(folder.resolve()):  # no container would see that either
                 continue
             files[str(path.relative_to(folder))] = file = _file(path)
             size += len(file.content) if file.content is not None else BYTES + 1

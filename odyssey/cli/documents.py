@@ -47,7 +47,8 @@ def read_json(app: App, name: str) -> Any:
         return json.loads(decoded(content), object_pairs_hook=_unique, parse_float=_finite)
     except json.JSONDecodeError as error:
         where = f"line {error.lineno}, column {error.colno}"
-        raise Failure(f"{label} is no JSON: {where}: {error.msg}", Exit.REFUSED) from error
+        advice = "odysseyctl platform import reads compose files" if label.endswith((".yaml", ".yml")) else ""
+        raise Failure(f"{label} is no JSON: {where}: {error.msg}", Exit.REFUSED, advice=advice) from error
     except (ValueError, RecursionError) as error:
         raise Failure(f"{label} is no JSON: {error}", Exit.REFUSED) from error
 

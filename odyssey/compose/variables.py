@@ -12,6 +12,9 @@ Variables = Mapping[str, str]
 Missing = Callable[[str], None]
 """Is told the name of a variable that nobody set, and that has no default."""
 
+LONGEST, DEEPEST = 1 << 20, 32
+"""Characters of a value, and braces inside each other: a few lines could ask for all memory."""
+
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _OPERATOR = re.compile(r":?[-+?]")
 _KEY = re.compile(r"(?:export[ \t]+)?([\w.\-\[\]]+)[ \t]*(?:([=:])|(?=\r?\n|#|\Z))", re.ASCII)
@@ -38,6 +41,8 @@ def substituted(text: str, variables: Variables, missing: Missing = lambda _: No
         else:  # a dollar sign before anything else is one
             parts.append("$")
             at = dollar + 1
+    if sum(map(len, parts)) > LONGEST:
+        raise ValueError(f"with its variables the value has more than {LONGEST} characters")
     return "".join([*parts, text[at:]])
 
 
@@ -46,6 +51,8 @@ def _closing(text: str, start: int) -> int:
     depth = 0
     for at in range(start, len(text)):
         depth += (text[at] == "{") - (text[at] == "}")
+        if depth > DEEPEST:
+            raise ValueError(f"variables are nested more than {DEEPEST} deep")
         if depth == 0:
             return at
     raise ValueError(f"{text[start - 1 :]!r} has no closing brace; a dollar sign itself is written $$")

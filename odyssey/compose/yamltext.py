@@ -54,7 +54,9 @@ def parse(text: str, file: str) -> list[Tree]:
         where = Place(file, mark.line + 1 if mark else 1)
         said = ", ".join(part for part in (error.context, error.problem) if part)
         raise ComposeError((where, f"is no YAML: {said}")) from error
-    except yaml.YAMLError as error:
+    except ComposeError:
+        raise
+    except (yaml.YAMLError, ValueError) as error:  # the second: a number of thousands of digits
         raise ComposeError((Place(file), f"is no YAML: {error}")) from error
     except RecursionError as error:
         raise ComposeError((Place(file), "is nested too deeply")) from error

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from odyssey.cli.disk import looking
-from odyssey.compose import ComposeError, read, usual_files
+from odyssey.compose import ComposeError, Folder, read, usual_files
 from odyssey.compose.variables import environment_file, substituted
 from odyssey.compose.yamltext import parse
 from tests.unit.compose import oracle
@@ -136,3 +136,18 @@ def test_a_service_of_a_profile_that_is_needed_names_the_option() -> None:
     with pytest.raises(ComposeError, match="waits for the profile data: --profile"):
         read(["compose.yaml"], disk({"compose.yaml": text}), {})
     assert len(read(["compose.yaml"], disk({"compose.yaml": text}), {"COMPOSE_PROFILES": "data"}).services) == 2
+
+
+@pytest.mark.parametrize("said", [
+    'env_file: "a\\0b"', f"cpus: {'9' * 5000}", f"user: '{'${A:-' * 3000}{'}' * 3000}'", "env_file: doubling",
+], ids=lambda said: said[:12])  # fmt: skip
+def test_a_hostile_file_is_refused_in_words(tmp_path: Path, said: str) -> None:
+    (tmp_path / "doubling").write_text("A=x\n" + "A=$A$A\n" * 25, encoding="utf-8")
+    (tmp_path / "compose.yaml").write_text(f"services: {{a: {{image: a, {said}}}}}", encoding="utf-8")
+    with pytest.raises(ComposeError):
+        read([str(tmp_path / "compose.yaml")], looking(), {})
+
+
+def test_a_link_brings_no_file_from_outside_a_bound_folder(tmp_path: Path) -> None:
+    (tmp_path / "out").symlink_to("/etc/passwd")
+    assert looking()(str(tmp_path)) == Folder({})
