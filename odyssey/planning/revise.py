@@ -71,7 +71,7 @@ def renew(builder: Builder, draft: Draft, key: str, secret: str, version: str) -
         return
     template = template_of(now.platforms[made.platform].document["networks"][made.name])
     new = before if before is not None else Revision(template, image_of(made, now))
-    new = replace(new, secrets={**new.secrets, secret: version}, outcome=None, reason="", at="", by="")
+    new = replace(new, secrets={**new.secrets, secret: version}, outcome=None, reason="", at="", by="", done=())
     _change(builder, draft, made, new)
 
 

@@ -40,6 +40,7 @@ from odyssey.planning.goals import (
     WeighGoal,
 )
 from odyssey.planning.goals.hosts import existing
+from odyssey.planning.goals.secrets import removable
 from odyssey.planning.steps import PlanRefused
 from odyssey.planning.targets import fresh, names_of, ready
 from odyssey.planning.volumes import known_volumes
@@ -348,7 +349,7 @@ class Secret(ServiceClass):
     @service("removeSecret")
     def remove(self, snapshot: Snapshot) -> NoSecretGoal:
         """Hosts forget the secret."""
-        if self.key not in snapshot.secrets:
+        if self.key not in snapshot.secrets and removable(snapshot, self.key) is None:
             expected = "a secret that somebody has set (odysseyctl secret ls)"
             raise PlanRefused(fault(f"{_SYSTEM}.Secret.name", self.name, expected))
         return NoSecretGoal(self.key)

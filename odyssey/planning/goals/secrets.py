@@ -8,7 +8,8 @@ from dataclasses import dataclass, replace
 
 from odyssey.model.faults import by_path, fault
 from odyssey.model.naming import network_document, platform_document, secret_document
-from odyssey.model.secrets import Secret
+from odyssey.model.secrets import Secret, number
+from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import Builder
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.operations import ADD, Draft, listed
@@ -74,8 +75,7 @@ class NoSecretGoal(Goal):
         if use is not None and use.networks:
             expected = f"a secret that no network names; {listed(sorted(use.networks))} needs it"
             raise PlanRefused(fault(f"{_PATH}.name", name, expected))
-        known = now.secrets.get(self.secret)
-        if known is not None and not known.removed:
+        if (known := removable(now, self.secret)) is not None:
             draft = Draft(f"remove secret {self.secret}", ADD)
             draft.change(secret_document(self.secret), replace(known, removed=True, at="", by="").document())
             draft.event("secret.removed", platform=platform, secret=name)
@@ -84,3 +84,13 @@ class NoSecretGoal(Goal):
                 draft.change(secret_document(oldest), None)
             builder.add(draft)
         return {platform_document(platform)}
+
+
+def removable(snapshot: Snapshot, key: str) -> Secret | None:
+    """The newest that is left of a secret: hosts may have a value of a call that broke off before it was decided."""
+    known = snapshot.secrets.get(key)
+    held = (version for one in snapshot.holdings.values() for version in (one.versions or {}).get(key, ()))
+    newest = max(held, key=number, default=None)
+    if newest is not None and (known is None or number(newest) > known.number):
+        return Secret(newest)
+    return known if known is not None and not known.removed else None

@@ -6,7 +6,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from odyssey.planning.goals import RestartGoal, SecretGoal
+from odyssey.deciding.secrets import Forget, errands
+from odyssey.planning.goals import NoSecretGoal, RestartGoal, SecretGoal
 from tests.unit.planning.wishes import apply_platform
 from tests.unit.planning.worlds import Json, World, network, platform, running
 
@@ -41,3 +42,15 @@ def test_a_new_value_replaces_no_node_whose_revision_does_not_use_it() -> None:
     before = world.state.rollout("shop/app")
     given(world, "1-a").reach(SecretGoal(KEY, "1-a"))
     assert world.state.rollout("shop/app") == before
+
+
+def test_tasks_run_with_a_new_value_before_any_node_does() -> None:
+    world = given(running(document(secrets={"pw": "/pw"}, tasks={"migrate": {"command": ["migrate"]}})), "1-a")
+    world.reach(SecretGoal(KEY, "1-a"))
+    assert world.state.undone_tasks("shop/app", 2)
+
+
+def test_a_value_whose_call_broke_off_can_be_removed() -> None:
+    world = given(running(document()), "1-a")
+    world.reach(NoSecretGoal(KEY))
+    assert list(errands(world.state, {"h1": {KEY: ["1-a"]}})) == [Forget(KEY, ("1-a",), "h1")]
