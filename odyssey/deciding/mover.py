@@ -164,6 +164,8 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
             if room <= 0:
                 continue
             room -= 1
+        elif not serving and len(admitted) - len(names) <= terms.count - terms.unavailable:
+            continue  # where none serves the cause is likely another one's, and this one may be well before any new one
         names.append(member.name)
         if member in old:
             old.remove(member)

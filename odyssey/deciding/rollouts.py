@@ -61,11 +61,13 @@ def _unprepared(outlook: Outlook, network: Network, rollout: Rollout) -> Turn | 
         made = state.made(key, number)
         return None if made is None else (made.image, made.image_id)
 
-    for key in sorted(network.ordered):
+    new = image(network.key, rollout.to)
+    for key in sorted(network.ordered) if new != image(network.key, rollout.before) else ():
         other = state.rollout(key)
-        tasks = state.undone_tasks(key, other.to) if other.state in (PAUSED, UNDOING, FAILED) else ()
-        if tasks and image(network.key, rollout.to) == image(key, other.to) != image(key, other.before):
-            why = f"task {tasks[0].name} of {key} has not succeeded for the same image"
+        same = [number for number in state.numbers(key) if image(key, number) == new]
+        tasks = [state.undone_tasks(key, number) for number in same]
+        if tasks and all(tasks) and not (other.to in same and other.state in (RUNNING, CANARY)):
+            why = f"task {tasks[-1][0].name} of {key} has not succeeded for the same image"
             undoes = other.state != PAUSED and network.update.undoes and rollout.before != rollout.to
             return Turn(UNDOING, why) if undoes else Turn(PAUSED, why, rollout.judged)
     return None

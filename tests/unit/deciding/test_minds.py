@@ -11,7 +11,7 @@ from odyssey.deciding.canary import Answers
 from odyssey.deciding.needs import HELD
 from odyssey.deciding.outlook import NodeSeen, Tries
 from odyssey.model.revisions import BAD, DONE, RUNNING, UNDOING
-from odyssey.planning.goals import HostGoal, StartGoal, plan
+from odyssey.planning.goals import HostGoal, RevisionGoal, StartGoal, plan
 from odyssey.planning.steps import WatchStep
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.deciding.test_mixtures import about, lose
@@ -119,8 +119,8 @@ def test_a_network_says_for_which_other_one_its_update_waits() -> None:
     assert cluster.go(3).waits["shop/app"] == "shop/db is updated first"
 
 
-@pytest.mark.parametrize("failure", ["undo", "pause"])
-def test_no_user_gets_an_image_whose_migration_failed_until_that_is_mended(failure: str) -> None:
+@pytest.mark.parametrize(("failure", "by_hand"), [("undo", False), ("undo", True), ("pause", False)])
+def test_no_user_gets_an_image_whose_migration_failed_until_that_is_mended(failure: str, by_hand: bool) -> None:
     def document(image: str, command: str) -> Json:
         uses = {"app": opening(80)}
         return platform({
@@ -132,6 +132,8 @@ def test_no_user_gets_an_image_whose_migration_failed_until_that_is_mended(failu
     cluster = Cluster(running(document("demo:1", "right")))
     cluster.world.wish(apply_platform(document("shop-app:1", "wrong")))
     cluster.tries["shop/app/2"] = Tries(1, cluster.now + 1, "exit code 1")
+    if by_hand:
+        cluster.world.reach(RevisionGoal("shop", "app", 1, "by hand"))
     cluster.go(60)
     assert [cluster.revisions(name) for name in ("app", "worker", "web")] == [{1}, {1}, {2}]
     assert "task migrate of shop/app" in cluster.world.state.rollout("shop/worker").reason

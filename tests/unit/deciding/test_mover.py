@@ -74,3 +74,9 @@ def test_a_node_that_stands_by_takes_the_place_of_one_that_died() -> None:
 def test_nodes_of_which_nothing_is_heard_are_left_alone() -> None:
     silent = [replace(one, known=False, serves=False, proven=False) for one in left("n1", "n2", "n3", "n4")]
     assert move(silent, Terms(4, wanted=2)).withdraw == ()
+
+
+def test_the_last_node_does_not_go_for_an_update_because_it_is_unwell_for_a_moment() -> None:
+    unwell = Member("a-1", 1, "admitted", Kind.LEAVE, serves=False, proven=False)
+    step = move([unwell], Terms(count=1, wanted=2))
+    assert (step.withdraw, step.start) == ((), {2: 1})
