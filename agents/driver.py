@@ -164,6 +164,10 @@ class HostDriver(ABC):
         """Return what volumes take on the disk, in bytes, as far as that could be measured in a short time."""
 
     @abstractmethod
+    async def adopt(self, volume: str) -> None:
+        """Let the copy of a volume be that of its node from now on."""
+
+    @abstractmethod
     async def erase(self, volume: str) -> None:
         """Remove a volume with its data. Raises NodeError if a container has it."""
 

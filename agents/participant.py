@@ -124,6 +124,8 @@ class AgentParticipant(Participant):
         try:
             if used := await self._in_use(operation.erase):
                 raise Refused(f"host {self._host}: " + "; ".join(used))
+            if operation.adopt and (gone := set(operation.adopt) - (await self._driver.volumes()).keys()):
+                raise Refused(f"host {self._host}: somebody removed the copy of {', '.join(sorted(gone))}")
             if unfit := await self._driver.check(operation.start) if operation.start else ():
                 raise self._unfit("; ".join(unfit))
         except NodeError as error:
@@ -262,6 +264,8 @@ class AgentParticipant(Participant):
         return replace(effect, state={**effect.state, REVISION_KEY: {"seq": self._table.revision}})
 
     async def _admit(self, operation: Operation, tx: str) -> Effect:
+        for volume in operation.adopt:
+            await self._driver.adopt(volume)
         specs = {spec.node: spec for spec in operation.start}
         done = await asyncio.gather(
             *(self._admit_node(name, specs.get(name), operation, tx) for name in sorted(operation.admit))

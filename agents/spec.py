@@ -256,7 +256,7 @@ class Committed:
 class Operation:
     """What one transaction asks of this agent; `avoid` is None where it says nothing of the host's NICs.
 
-    `erase` are the volumes that go with their data.
+    `erase` are the volumes that go with their data, `adopt` the copies that are finished.
     """
 
     start: tuple[NodeSpec, ...] = ()
@@ -265,6 +265,7 @@ class Operation:
     stop: tuple[str, ...] = ()
     avoid: tuple[str, ...] | None = None
     erase: tuple[str, ...] = ()
+    adopt: tuple[str, ...] = ()
 
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Operation:
@@ -281,6 +282,7 @@ class Operation:
             stop=tuple((stages.get("stop") or {}).get("nodes", ())),
             avoid=tuple(stages["prefer"]["avoid"]) if "prefer" in stages else None,
             erase=tuple((stages.get("erase") or {}).get("volumes", ())),
+            adopt=tuple(admit.get("volumes", ())),
         )
 
     @property

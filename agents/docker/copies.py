@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
 """Volumes on their way to another host. One is handed only to the host that odysseyd named, and only once.
 
-What arrives is an unfinished copy until a committed node has it. Nothing but such a copy is ever written over.
+What arrives is an unfinished copy until a decision gives it to its node. Nothing but such a copy is ever written over.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from agents.docker.containers import COPIED, NETWORK, PATH, RSYNC, VOLUME, Listed, Owner
+from agents.docker.containers import COPIED, NETWORK, PATH, RSYNC, VOLUME, Owner
 from agents.docker.engine import DockerEngine, DockerError
 from agents.docker.errors import for_people
 from agents.docker.rsync import PROGRAM, Rsync
@@ -54,12 +54,6 @@ class Copies:
             await Sandboxes(self._engine, self._owner).ensure_image()
             return await (self._offer(params) if method == "volume_offer" else self._fetch(params, tell))
 
-    async def _users(self, name: str) -> list[Listed]:
-        found = await self._engine.run(
-            "list containers", lambda client: client.containers(all=True, filters={"volume": name})
-        )
-        return [Listed.parse(one) for one in found]
-
     # Handing over
 
     async def _offer(self, params: Json) -> Json:
@@ -67,9 +61,10 @@ class Copies:
         found = await self._engine.volume(name)
         if found is None or name not in await self._volumes.all():
             raise NodeError(f"volume {name} is not here")
+        users = [one.name for one in await self._volumes.release(name) if one.status != "exited"]
         if not params["final"]:
             size = await disk_usage(found["Mountpoint"], MEASURE_SECONDS)
-        elif users := [one.name for one in await self._users(name) if one.role != RSYNC and one.status != "exited"]:
+        elif users:
             raise NodeError(f"volume {name} is still used by {', '.join(users)}, so no copy of it would be the last")
         self._offers[name, params["to"]] = time.monotonic() + OFFER_SECONDS
         return {"size": size or 0}
@@ -119,8 +114,6 @@ class Copies:
             raise
         except Unavailable as error:
             raise NodeError(f"volume {name} did not come whole from {source.host}: {error}") from error
-        if params["keep"]:
-            await self._volumes.note([name], params["network"])
         return {}
 
     async def _copy_to_write(self, params: Json) -> str:
@@ -135,8 +128,8 @@ class Copies:
         facts = (await self._volumes.all()).get(name)
         if facts is None or not facts.unfinished or facts.network != network:
             raise NodeError(f"volume {name} is here already, with data of its own, and is not written over")
-        if users := await self._users(name):
-            raise NodeError(f"the copy of volume {name} is used by {users[0].name}")
+        if users := await self._volumes.release(name):
+            raise NodeError(f"the copy of volume {name} is used by {users[0].name}; repeat once that has gone")
         return str(made["Mountpoint"])
 
     def _require_room(self, folder: str, size: int) -> None:

@@ -270,6 +270,10 @@ class DockerDriver(HostDriver):
         return await self._volumes.sizes()
 
     @as_node_errors
+    async def adopt(self, volume: str) -> None:
+        await self._volumes.adopt(volume)
+
+    @as_node_errors
     async def erase(self, volume: str) -> None:
         await self._volumes.erase(volume)
 

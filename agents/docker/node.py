@@ -213,8 +213,8 @@ class NodeContainers:
         if any(one.restart_policy == RESTART_COMMITTED for one in mine):
             _log.error(_COMMITTED_ONCE, node, tx, node, sandbox_name(node))
             return False
-        if spec.is_task and workload is not None and (workload.status, workload.exit_code) == ("exited", 0):
-            await self._keep_log(node, workload.id)  # the last lines of one that failed are in its refusal
+        if spec.is_task and workload is not None and workload.tx == tx and not spec.idle:
+            await self._keep_log(node, workload.id)
         await self._unplug(node, next((one for one in mine if one is sandbox), None))
         await together(*(self._engine.remove(one.id) for one in mine))
         if claimed or mine:  # or else the node was removed in order, and its volumes outlive it

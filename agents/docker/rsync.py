@@ -30,7 +30,7 @@ _CHANGING = (23, 24)
 _FRAME = struct.Struct(">BxxxI")
 """Before each part of what a container prints: 1 (output) or 2 (errors), and the length (Docker's API, attach)."""
 _COMPLAINT = 1000
-"""Bytes that are kept of rsync's errors: the first one is the cause."""
+"""Bytes that are kept of rsync's errors: the first ones tell the cause."""
 _PIDS = 32
 
 # As a daemon it learns the options from the other end, and lets none of them change the volume.
@@ -40,11 +40,12 @@ printf '%s\\n' 'log file = /dev/null' 'reverse lookup = no' '[volume]' 'path = /
 exec {PROGRAM} --server --daemon --config=/tmp/rsyncd.conf .
 """
 # Its "remote shell" is the container's own input and output, and ends with the input: rsync waits for that.
+# The second --xattrs is for those that rsync takes for its own: a volume may hold its backups.
 _RECEIVE = f"""
 exec 3<&0 4>&1 >&2
 echo 'exec 5<&0; /usr/bin/cat <&5 >&4 & exec /usr/bin/cat <&3' > /tmp/line
-{PROGRAM} --rsh='/bin/sh /tmp/line' --blocking-io --archive --hard-links --acls --xattrs --sparse --numeric-ids \
-  --modify-window=-1 --delete "$@" source::volume/ /volume/
+{PROGRAM} --rsh='/bin/sh /tmp/line' --blocking-io --archive --hard-links --acls --xattrs --xattrs --sparse \
+  --numeric-ids --modify-window=-1 --delete "$@" source::volume/ /volume/
 code=$?
 /bin/busybox sync -f /volume && exit $code
 """
@@ -63,7 +64,7 @@ class Rsync:
     @classmethod
     def sender(cls, volume: str) -> Rsync:
         """The end that reads."""
-        return cls(volume, (_SEND,), ("DAC_OVERRIDE", "SETGID", "SETUID", "SYS_CHROOT"), good=(0, *_CHANGING))
+        return cls(volume, (_SEND,), ("DAC_OVERRIDE", "SETGID", "SETUID", "SYS_CHROOT"))
 
     @classmethod
     def receiver(cls, volume: str, *, final: bool) -> Rsync:
@@ -86,7 +87,9 @@ class Rsync:
         try:
             with _attached(client, name) as near:
                 client.start(name)
-                complaint = _Relay(near, far, came).run(limits.silence)
+                complaint = _Relay(near, far, came).run(limits.silence, alone=self.writes)
+            if not self.writes:
+                return  # whether all has come, the other end knows
             code = client.wait(name, timeout=limits.silence)["StatusCode"]
         finally:
             client.remove_container(name, force=True)
@@ -141,19 +144,22 @@ class _Relay:
         self._printed = bytearray()
         self._errors = bytearray()
 
-    def run(self, silence: float) -> str:
-        """Go on until the container has ended; returns the first error that it printed. Raises Unavailable."""
+    def run(self, silence: float, *, alone: bool) -> str:
+        """Go on until the container has ended, `alone` also after the other host has gone; returns its first errors.
+
+        Raises Unavailable.
+        """
         near, far = self._near, self._far
         near.setblocking(False)
         far.setblocking(False)
-        while near in self._open or self._to[far]:
+        while (near in self._open or self._to[far]) and (alone or far in self._open):
             moved = [self._read(far), self._write(near), self._read(near), self._write(far)]
             if far not in self._open and not self._to[near]:
                 with contextlib.suppress(OSError):  # it has ended already
                     near.shutdown(socket.SHUT_WR)
             if not any(moved) and not self._wait(silence):
                 raise Unavailable(f"nothing was sent for {silence:g} s ([exchange] silence)")
-        return self._errors.decode(errors="replace").strip().partition("\n")[0]
+        return "; ".join(self._errors.decode(errors="replace").strip().splitlines()[:3])
 
     def _listens_to(self, end: socket.socket) -> bool:
         return end in self._open and len(self._to[self._near if end is self._far else self._far]) < CHUNK

@@ -13,7 +13,7 @@ from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from agents.docker.containers import CLUSTER, COPIED, HOST, NETWORK, NODE, PATH, ROLE, TX, VOLUME, Owner
+from agents.docker.containers import CLUSTER, COPIED, HOST, NETWORK, NODE, PATH, ROLE, RSYNC, TX, VOLUME, Listed, Owner
 from agents.docker.engine import DockerEngine, DockerError
 from agents.driver import NodeError, VolumeFacts
 from agents.files import VolumeNotes
@@ -108,11 +108,24 @@ class Volumes:
         shared = {volume.name for volume in spec.volumes if volume.nfs is not None}
         names = [name for name in volumes if name not in shared and not is_nameless(name)]
         if names:
-            await self.note(names, spec.network_key)
+            await in_thread(self._notes.write, names, spec.network_key)
 
-    async def note(self, volumes: Sequence[str], network: str) -> None:
-        """Note that volumes hold the data of a network."""
-        await in_thread(self._notes.write, volumes, network)
+    async def adopt(self, name: str) -> None:
+        """Note that a copy holds the data of its node."""
+        facts = (await self.all()).get(name)
+        if facts is not None and facts.network is not None:
+            await in_thread(self._notes.write, [name], facts.network)
+
+    async def release(self, name: str) -> list[Listed]:
+        """Remove what an earlier copy left on a volume, as when the engine died; returns all others that have it."""
+        found = await self._engine.run(
+            "list containers", lambda client: client.containers(all=True, filters={"volume": name})
+        )
+        users = [Listed.parse(one) for one in found]
+        for one in users:
+            if one.role == RSYNC:
+                await self._engine.remove(one.id)
+        return [one for one in users if one.role != RSYNC]
 
     async def reasons(self, specs: Sequence[NodeSpec]) -> list[str]:
         """Tell which nodes would find data that is not known to be of their network: Docker looks at names only.
@@ -148,6 +161,7 @@ class Volumes:
         return {
             mount["Name"]: str(container["Names"][0]).lstrip("/")
             for container in await self._engine.containers(())
+            if (container.get("Labels") or {}).get(ROLE) != RSYNC
             for mount in container.get("Mounts") or ()
             if mount.get("Type") == "volume" and container.get("Names")
         }
@@ -177,6 +191,7 @@ class Volumes:
         if name not in await self.all() and await self._engine.volume(name) is not None:
             raise NodeError(f"volume {name} is not of this cluster; it stays")
         try:
+            await self.release(name)
             await self._engine.remove_volume(name)
             await in_thread(self._notes.remove, name)
         except DockerError as error:

@@ -69,7 +69,7 @@ async def farewell(log: EventLog, node: str, *, before: bool = False) -> Event |
     async for event in backwards(log, max(1, newest - _SEARCHED), newest):
         if event.data.get("node") != node:
             continue
-        if event.topic in ("node.withdrawn", "node.fenced", "task.done"):
+        if event.topic in ("node.withdrawn", "node.fenced", "task.done", "task.failed"):
             return event
         if event.topic == "node.retired":  # one that stood by was not withdrawn before
             retired = event

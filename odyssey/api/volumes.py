@@ -6,7 +6,7 @@ from __future__ import annotations
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.model.holdings import Holdings, parse_volumes
 from odyssey.orchestrator.questions import Questions, each
-from odyssey.planning.volumes import known_volumes
+from odyssey.planning.volumes import is_awaited, is_old, known_volumes
 from odyssey.state.view import StateView
 
 MEASURE_TIMEOUT = 15.0
@@ -26,7 +26,8 @@ class Volumes:
 
         `size` is in bytes, `user` the container that has the volume now, and `used` when a node had it last; each is
         null where that is not known. Of a host that is not `connected` only volumes of stateful nodes are known.
-        `unfinished` is what a move has copied so far.
+        `unfinished` is what a move has copied so far, `old` one whose node has its data on another host, and `awaited`
+        one to which its node will come back.
         """
         answers = await each(
             self._questions.agents(), lambda host: self._questions.try_ask(host, "volumes", {}, MEASURE_TIMEOUT)
@@ -42,7 +43,8 @@ class Volumes:
                 found.append({
                     "volume": name, "host": host, "node": volume.node, "platform": platform or None,
                     "network": network or None, "path": volume.path, "connected": host in told,
-                    "unfinished": volume.unfinished,
+                    "unfinished": volume.unfinished, "old": is_old(snapshot, host, volume),
+                    "awaited": is_awaited(snapshot, host, volume),
                     **{key: seen.get(key) for key in ("size", "user", "used")},
                 })  # fmt: skip
         return {"volumes": found}

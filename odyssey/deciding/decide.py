@@ -188,7 +188,7 @@ def terms_of(outlook: Outlook, network: Network) -> Terms:
         surge, unavailable = 0, max(1, unavailable)  # there is no address for one node more
     return Terms(
         count=count,
-        standby=network.scale.standby,
+        standby=0 if _coming_back(outlook, network) else network.scale.standby,
         wanted=rollout.wanted,
         safe=rollout.safe,
         surge=surge,
@@ -209,6 +209,8 @@ def _stopping(outlook: Outlook, network: Network) -> int:
 def _members(outlook: Outlook, network: Network) -> list[Member]:
     """The nodes of a network as the mover sees them; those that somebody works on are left out."""
     nodes = outlook.state.nodes_of(network.key, ADMITTED, STANDBY)
+    if back := _coming_back(outlook, network):  # one that stands by has other data, and must not take their place
+        nodes = tuple(node for node in nodes if node.phase == ADMITTED or node.name in back)
     busy = [node for node in nodes if node_document(node.name) in outlook.state.reserved]
     pending = (node for node in outlook.state.pending.values() if node.key == network.key)
     coming = [node for node in pending if node.phase not in (TASK, RUN)]
@@ -216,6 +218,15 @@ def _members(outlook: Outlook, network: Network) -> list[Member]:
     return [_member(outlook, node, network) for node in nodes if node not in busy] + [
         Member(node.name, node.revision, COMING) for node in coming
     ]
+
+
+def _coming_back(outlook: Outlook, network: Network) -> set[str]:
+    """The nodes with a volume that were stopped on purpose and are still wanted; members of a cluster share theirs."""
+    state, key = outlook.state, network.key
+    if not network.stateful or network.clustered or len(state.admitted(key)) >= state.networks[key].count:
+        return set()
+    names = {*state.networks[key].returning, *(node.name for node in state.draining(key))}
+    return names.difference(_left_behind(outlook, key))
 
 
 def _member(outlook: Outlook, node: NodeState, network: Network) -> Member:

@@ -16,7 +16,7 @@ from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.naming import NETCONF, full_key, is_controller, network_document
 from odyssey.model.revisions import BY_HAND, FAILED, PAUSED, in_short
-from odyssey.model.sight import UNHEALTHY, Json, Sight, Silence, because, part, port_subject, shortened
+from odyssey.model.sight import IN_WORK, UNHEALTHY, Json, Sight, Silence, because, part, port_subject, shortened
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from rdmp.roles import reserved_role
 from rdmp.texts import named, plural
@@ -276,6 +276,8 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     if "where the data is" in why or "--new-volume" in why:
         remedy = "bring that host back (odysseyctl host ls; host uncordon); if the data is given up: "
         remedy += "odysseyctl platform apply FILE --new-volume"
+    elif why.startswith(IN_WORK):
+        remedy = "wait for it; docs/operations.md tells what to do about a command that does not end"
     elif why.startswith("no host can take"):
         remedy = "make room on a host, or add one; odysseyctl host ls shows them"
     elif "deciding resume" in why:

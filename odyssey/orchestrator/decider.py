@@ -173,8 +173,8 @@ class Decider:
 
     @property
     def waits(self) -> Mapping[str, str]:
-        """By network (``shop/app``), why it is not as wanted yet although nobody works on it."""
-        return self._engine.waits
+        """By network (``shop/app``), why it is not as wanted yet."""
+        return {**self._engine.waits, **self._engine.doing()}
 
     @property
     def frozen(self) -> str | None:

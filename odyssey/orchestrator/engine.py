@@ -12,16 +12,18 @@ import contextlib
 import logging
 import uuid
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any
 
 from odyssey.config import OrchestratorLimits
-from odyssey.model.naming import CONTROLLER, NETCONF, node_document
+from odyssey.model.naming import CONTROLLER, NETCONF, network_document, node_document
+from odyssey.model.sight import IN_WORK
 from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.calls import Call, CallBook
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.steps import Outcome, StepRunner
+from odyssey.orchestrator.work import PROGRESS_QUEUE, End, MayHearOf, Work
 from odyssey.planning.goals import Goal, plan
 from odyssey.planning.participants import expected
 from odyssey.planning.steps import (
@@ -43,61 +45,10 @@ from rdmp.rpc import RpcError
 
 _log = logging.getLogger(__name__)
 Listener = Callable[[Mapping[str, Any]], Awaitable[None]]
-MayHearOf = Callable[[str], bool]
-"""Whether whoever calls may be told the names of a platform, and of its networks and nodes."""
-_PROGRESS_QUEUE = 1000
 _LOOK_AGAIN = 1.0
 """Seconds between two looks at a rollout that nothing is heard of."""
 _LAST_PROGRESS = 2.0
 """Seconds that a watcher gets to read what is left once the work has ended."""
-
-
-@dataclass(slots=True)
-class _Work:
-    """A call that runs in this process, and who watches it."""
-
-    call: Call
-    wish: Wish
-    may_hear_of: MayHearOf = lambda _: True
-    undoing: bool = False
-    """Whether it leads back by now, to what was there before."""
-    own: bool = False
-    """Whether nobody asked for it: then it waits for nobody, and is looked at anew."""
-    places: bool = True
-    """Whether it may start nodes, so that hosts have to be asked what they have for them."""
-    task: asyncio.Task[Mapping[str, Any]] | None = None
-    placements: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
-    """Nodes that the plan will start: they take room on their hosts before they exist."""
-    avoid: dict[str, str] = field(default_factory=dict)
-    """Hosts and standby nodes that the call does without from now on, and why."""
-    watches: bool = False
-    """Whether nothing is left to do but to tell how what odysseyd does goes on."""
-    watchers: list[asyncio.Queue[Mapping[str, Any] | None]] = field(default_factory=list)
-    history: list[Mapping[str, Any]] = field(default_factory=list)
-
-    def tell(self, message: Mapping[str, Any]) -> None:
-        if len(self.history) < _PROGRESS_QUEUE:
-            self.history.append(message)
-        for queue in self.watchers:
-            if queue.qsize() < queue.maxsize - 1:  # progress may be thinned for a slow screen; the answer is never
-                queue.put_nowait(message)
-
-
-@dataclass(frozen=True, slots=True)
-class _End:
-    """How the steps of a plan ended; `avoid` is what another plan would do better without, and why."""
-
-    state: str = "done"
-    error: Mapping[str, Any] | None = None
-    avoid: Mapping[str, str] = field(default_factory=dict)
-    final: bool = False
-    """Whether there is nothing to lead back from: what failed came before all changes, or was watched after them."""
-
-    def without_a_way(self, refused: RpcError) -> _End:
-        """The same end, and why no other plan was tried."""
-        error = dict(self.error or {})
-        error["message"] = f"{error.get('message')}; and there is no way without: {refused.message}"
-        return replace(self, error={**error, "faults": [fault.to_json() for fault in refused.faults]})
 
 
 class Engine:
@@ -111,7 +62,7 @@ class Engine:
         self._questions = questions
         self._runner = runner
         self._limits = limits
-        self._running: dict[str, _Work] = {}
+        self._running: dict[str, Work] = {}
         self._started = asyncio.get_running_loop().time()
         self.locks = LockTable(view.held)
         self.waits: Mapping[str, str] = {}
@@ -129,7 +80,7 @@ class Engine:
         """
         wish = handle(request)
         if request.get("options", {}).get("dryRun"):
-            return await self._planned(_Work(Call(request["id"], "", subject, request), wish, may_hear_of))
+            return await self._planned(Work(Call(request["id"], "", subject, request), wish, may_hear_of))
         await self._require_unused(request["id"])
         call = await self._calls.open(request, subject)
         over = call.state == "done" or (call.answer or {}).get("error", {}).get("code") == "superseded"
@@ -139,7 +90,7 @@ class Engine:
         if (stored := call.goal) is not None:
             wish = replace(wish, goal=lambda _: Goal.from_json(stored))
         try:
-            work = self._start(_Work(call, wish, may_hear_of))
+            work = self._start(Work(call, wish, may_hear_of))
         except RpcError:
             if call.goal is None:  # nothing of it was begun: whoever repeats it says it all again
                 await self._calls.forget(call)
@@ -174,7 +125,7 @@ class Engine:
         _log.info("%s pursues %s: %s", subject, call.id, reason)
         platform = getattr(goal, "platform", None)
         # Whoever may see that platform alone is told why nothing can be done yet.
-        work = _Work(
+        work = Work(
             call, Wish(lambda _: goal), lambda name: platform in (None, name), own=True, places=goal.places
         )
         answer = await self._watch(self._start(work), _unwatched)
@@ -192,6 +143,17 @@ class Engine:
             with contextlib.suppress(TimeoutError):
                 await self.locks.wait(min(left, self._limits.settle_interval))
 
+    def doing(self) -> dict[str, str]:
+        """By network, the step of the call that holds it. Who may see one platform is not told of another one."""
+        found = {}
+        for key in self._view.state().networks:
+            work = self._running.get(self.locks.holder(network_document(key)) or "")
+            if work is not None and not work.own and work.doing:
+                goal = work.call.goal or {}
+                same = key.partition("/")[0] == goal.get("document", goal).get("platform")
+                found[key] = f"{IN_WORK}: {work.doing} (call {work.call.id})" if same else IN_WORK
+        return found
+
     def starting(self, node: str) -> Mapping[str, Any] | None:
         """The document of a node that is about to start; None if none of that name is."""
         return self._placed().get(node_document(node))
@@ -202,7 +164,7 @@ class Engine:
             if work.own and node_document(node) in work.placements and work.call.transactions:
                 self._runner.abort(work.call.transactions[-1], reason)
 
-    def _start(self, work: _Work) -> _Work:
+    def _start(self, work: Work) -> Work:
         """Begin the work of a call, unless that runs already; returns what runs."""
         call_id = work.call.id
         if call_id not in self._running:
@@ -226,9 +188,9 @@ class Engine:
             if count >= most:
                 raise RpcError("too_many_calls", f"{most} calls are in work ([limits] {name}); repeat later")
 
-    async def _watch(self, work: _Work, listener: Listener) -> Mapping[str, Any]:
+    async def _watch(self, work: Work, listener: Listener) -> Mapping[str, Any]:
         """Pass progress on until the work ends; a watcher that leaves does not stop the work."""
-        queue: asyncio.Queue[Mapping[str, Any] | None] = asyncio.Queue(2 * _PROGRESS_QUEUE + 1)
+        queue: asyncio.Queue[Mapping[str, Any] | None] = asyncio.Queue(2 * PROGRESS_QUEUE + 1)
         for message in work.history:
             queue.put_nowait(message)
         work.watchers.append(queue)
@@ -242,7 +204,7 @@ class Engine:
             await asyncio.wait([sender], timeout=_LAST_PROGRESS)
             sender.cancel()
 
-    async def _planned(self, work: _Work) -> Mapping[str, Any]:
+    async def _planned(self, work: Work) -> Mapping[str, Any]:
         _, planned, _ = await self._plan(work)
         entries, settings = await asyncio.gather(
             *(self._questions.compiled(name, planned.document_changes(name)) for name in (CONTROLLER, NETCONF))
@@ -255,7 +217,7 @@ class Engine:
             "refusals": [*flows.get("refusals", []), *values.get("refusals", [])],
         }  # fmt: skip
 
-    async def _snapshot(self, work: _Work) -> Snapshot:
+    async def _snapshot(self, work: Work) -> Snapshot:
         await self._questions.wait_for(expected(self._view.state()), self._started + self._limits.start_grace)
         holdings = await self._questions.holdings(self._view.needs() | work.wish.needs) if work.places else {}
         # Nobody else waits for a controller that hangs.
@@ -264,7 +226,7 @@ class Engine:
         hidden = frozenset(name for name in {**snapshot.platforms, **snapshot.coming} if not work.may_hear_of(name))
         return replace(snapshot, avoid=dict(work.avoid), cut=self.cut, hidden=hidden)
 
-    async def _work(self, work: _Work) -> Mapping[str, Any]:
+    async def _work(self, work: Work) -> Mapping[str, Any]:
         call_id = work.call.id
         try:
             goal, planned, before = await self._begin(work)
@@ -298,8 +260,8 @@ class Engine:
             }  # fmt: skip
             await self._calls.end(call, "failed", answer)
 
-    async def _carry_out(self, work: _Work, goal: Goal, planned: Plan, before: Snapshot) -> Mapping[str, Any]:
-        end = _End()
+    async def _carry_out(self, work: Work, goal: Goal, planned: Plan, before: Snapshot) -> Mapping[str, Any]:
+        end = End()
         if (ahead := planned.ahead()) is not None:  # repairs go on meanwhile, so the rest is planned anew
             work.placements = {}
             await self.locks.release(work.call.id, ahead.locks)
@@ -317,7 +279,7 @@ class Engine:
         await self._calls.end(work.call, end.state, answer)
         return answer
 
-    async def _reach(self, work: _Work, planned: Plan) -> tuple[Plan, _End]:
+    async def _reach(self, work: Work, planned: Plan) -> tuple[Plan, End]:
         """Carry out a plan; where hosts or standby nodes keep it from going on, go on by another one without them."""
         end = await self._steps(work, planned)
         for _ in range(int(self._limits.replans)):
@@ -332,7 +294,7 @@ class Engine:
             end = await self._steps(work, planned)
         return planned, end
 
-    async def _undo(self, work: _Work, goal: Goal | None) -> Mapping[str, Any] | None:
+    async def _undo(self, work: Work, goal: Goal | None) -> Mapping[str, Any] | None:
         """Lead back by compensating transactions; tells what failed, None if nothing did."""
         if goal is None:
             return {"code": "no_way_back", "message": "nothing leads back from this change"}
@@ -345,7 +307,7 @@ class Engine:
         _, end = await self._reach(work, compensation)
         return end.error
 
-    async def _plan(self, work: _Work) -> tuple[Goal, Plan, Snapshot]:
+    async def _plan(self, work: Work) -> tuple[Goal, Plan, Snapshot]:
         """Plan on the newest state, where no earlier plan of the work counts. Raises RpcError with every fault."""
         work.placements = {}
         snapshot = await self._snapshot(work)
@@ -369,7 +331,7 @@ class Engine:
         except PlanRefused as refused:
             raise RpcError("refused", "the plan is refused", refused.faults) from refused
 
-    async def _begin(self, work: _Work) -> tuple[Goal, Plan, Snapshot]:
+    async def _begin(self, work: Work) -> tuple[Goal, Plan, Snapshot]:
         """Plan, and take the plan's locks in the same step of the event loop; who is undoing has them already."""
         loop = asyncio.get_running_loop()
         end = loop.time() + self._limits.lock_wait
@@ -398,26 +360,27 @@ class Engine:
                 if loop.time() >= end:
                     raise busy from None
 
-    async def _steps(self, work: _Work, planned: Plan) -> _End:
+    async def _steps(self, work: Work, planned: Plan) -> End:
         for number, step in enumerate(planned.steps, 1):
+            work.doing = step.title
             if isinstance(step, DrainStep):
                 await self._runner.drain(step, work.tell)
                 continue
             if isinstance(step, QuietStep):
                 loud = await self._runner.quiet(step, work.tell)
                 if loud is not None and step.required:
-                    return _End("failed", {"code": "not_quiet", "message": f"{step.title}: {loud}"})
+                    return End("failed", {"code": "not_quiet", "message": f"{step.title}: {loud}"})
                 continue
             if isinstance(step, WatchStep):
                 return await self._follow(work, step)
             if isinstance(step, FetchStep):
                 if failed := await self._runner.fetch(number, step, work.tell):
-                    reasons = "; ".join(f"host {host}: {why}" for host, why in sorted(failed.items()))
-                    return _End("failed", {"code": "not_brought", "message": f"{step.title}: {reasons}"}, failed)
+                    reasons = "; ".join(_of(host, why) for host, why in sorted(failed.items()))
+                    return End("failed", {"code": "not_brought", "message": f"{step.title}: {reasons}"}, failed)
                 continue
             if isinstance(step, CopyStep):
-                if (why := await self._runner.copy(number, step, work.tell)) is not None:
-                    return _End("failed", {"code": "not_copied", "message": f"{step.title}: {why}"})
+                if (why := await self._runner.copy(number, step, work.tell, self._view.state)) is not None:
+                    return End("failed", {"code": "not_copied", "message": f"{step.title}: {why}"})
                 continue
             outcome = await self._transact(work, number, step)
             if await self._runner.may_succeed(outcome.record):
@@ -426,14 +389,14 @@ class Engine:
             record = outcome.record
             if record.state != "committed":
                 error = {**_error("aborted", f"{step.title}: {record.reason}", record.id), "refused": outcome.refused}
-                return _End("failed", error, outcome.avoid)
+                return End("failed", error, outcome.avoid)
             if not record.finished:
                 missing = ", ".join(record.missing())
                 text = f"{step.title}: decided, but {missing} did not confirm yet; it is repeated until done"
-                return _End("pending", _error("pending", text, record.id))
-        return _End()
+                return End("pending", _error("pending", text, record.id))
+        return End()
 
-    async def _follow(self, work: _Work, step: WatchStep) -> _End:
+    async def _follow(self, work: Work, step: WatchStep) -> End:
         """Watch something to its end, without keeping anybody from the networks."""
         work.watches = True
         work.placements = {}  # whoever replaces its nodes must not take them for nodes to come
@@ -452,10 +415,10 @@ class Engine:
         for one in found:
             if one.error is not None:
                 error = {"code": one.code, "message": one.error}
-                return _End("pending" if one.waits else "failed", error, final=True)
-        return _End()
+                return End("pending" if one.waits else "failed", error, final=True)
+        return End()
 
-    async def _transact(self, work: _Work, number: int, step: TransactionStep) -> Outcome:
+    async def _transact(self, work: Work, number: int, step: TransactionStep) -> Outcome:
         tx_id = f"{work.call.id}.{len(work.call.transactions) + 1}"
         work.call = await self._calls.save(replace(work.call, transactions=(*work.call.transactions, tx_id)))
         return await self._runner.transact(tx_id, number, step.stamped(tx_id, work.call.subject, utc_now()), work.tell)
@@ -474,6 +437,10 @@ class Engine:
         if error is not None:
             answer["error"] = error
         return answer
+
+
+def _of(host: str, why: str) -> str:
+    return f"host {host}: {why.removeprefix(f'host {host}: ')}"
 
 
 async def _unwatched(message: Mapping[str, Any]) -> None:

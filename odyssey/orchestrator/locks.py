@@ -29,6 +29,10 @@ class LockTable:
                 return f"{name} (held by a transaction that is not finished: odysseyctl bus tx)"
         return None
 
+    def holder(self, name: str) -> str | None:
+        """The call that holds an object."""
+        return self._holders.get(name)
+
     def taken(self) -> frozenset[str]:
         """Everything that somebody holds."""
         return frozenset(self._holders) | self._also_held()

@@ -10,6 +10,7 @@ from typing import Any
 
 from odyssey.deciding.outlook import Left
 from odyssey.model.naming import CONTROLLER
+from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.couriers import Couriers
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.leadership import Leadership
@@ -88,6 +89,9 @@ class StepRunner:
             ended = await self._hub.execute(record, hear, step.grace)
         if CONTROLLER in step.participants:
             await self._leadership.settled()
+        for event in step.events if refusals else ():
+            if event["topic"] == "task.done":  # by this its log is found
+                self._hub.announce("task.failed", {**event["data"], "reason": "its task failed"})
         state = "finished" if ended.finished and ended.state == "committed" else ended.state
         progress({"kind": "tx", **told, "state": state, "reason": ended.reason})
         return Outcome(ended, avoid if ended.state == "aborted" else {}, refused=bool(refusals))
@@ -119,14 +123,14 @@ class StepRunner:
         progress({"kind": "fetch", "step": number, "title": step.title, "hosts": hosts})
         return await self._images.bring(step.images, told)
 
-    async def copy(self, number: int, step: CopyStep, progress: Progress) -> str | None:
+    async def copy(self, number: int, step: CopyStep, progress: Progress, state: Callable[[], Snapshot]) -> str | None:
         """Copy the volumes of a node to another host; returns why that failed, None if it did not."""
 
         def told(message: Mapping[str, Any]) -> None:
             progress({"kind": "fetch", "step": number, "title": step.title, "hosts": {step.target: message}})
 
         told({})
-        return await copy_volumes(self._hub, self._questions, step, told)
+        return await copy_volumes(self._hub, self._questions, step, told, state)
 
     async def drain(self, step: DrainStep, progress: Progress) -> None:
         """Wait until no draining node has an inbound connection, at most `step.timeout` seconds.

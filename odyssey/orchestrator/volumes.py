@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from odyssey.model.holdings import Holdings
+from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.questions import Questions
 from odyssey.planning.steps import CopyStep
 from rdmp.hub import Hub
@@ -20,18 +21,29 @@ COPY_SECONDS = 86_400.0
 Told = Callable[[Mapping[str, Any]], None]
 
 
-async def copy_volumes(hub: Hub, questions: Questions, step: CopyStep, told: Told) -> str | None:
+async def copy_volumes(
+    hub: Hub, questions: Questions, step: CopyStep, told: Told, state: Callable[[], Snapshot]
+) -> str | None:
     """Carry out the step; returns why it failed, None if it did not.
 
     It ends when the source is lost: the target would wait minutes for one that hangs, while the node may be stopped.
+    And it ends when it would be in vain, which is how people end it.
     """
+
+    def futile() -> str | None:
+        if step.source not in questions.agents():
+            return f"the agent of {step.source} was lost"
+        if step.network not in state().networks:
+            return f"{step.network} was removed"
+        closed = state().closed(step.target)
+        return f"host {step.target}: {closed}" if closed else None
+
     copying = asyncio.create_task(_copy(hub, questions, step, told), name=step.title)
-    lost = asyncio.create_task(hub.until(lambda: step.source not in questions.agents(), COPY_SECONDS))
+    lost = asyncio.create_task(hub.until(lambda: futile() is not None, COPY_SECONDS))
     try:
         await asyncio.wait([copying, lost], return_when=asyncio.FIRST_COMPLETED)
         if not copying.done():
-            late = step.source in questions.agents()
-            return f"it took more than {COPY_SECONDS:g} s" if late else f"the agent of {step.source} was lost"
+            return futile() or f"it took more than {COPY_SECONDS:g} s"
         copying.result()
     except RpcError as error:
         return error.message
@@ -47,6 +59,6 @@ async def _copy(hub: Hub, questions: Questions, step: CopyStep, told: Told) -> N
     for name, path in step.volumes.items():
         both = {"volume": name, "final": step.final}
         offer = await questions.ask(step.source, "volume_offer", {**both, "to": step.target}, OFFER_SECONDS)
-        whose = {"node": step.node, "network": step.network, "path": path, "keep": step.keep}
+        whose = {"node": step.node, "network": step.network, "path": path}
         params = {**both, **whose, "source": source, "size": offer["size"]}
         await questions.ask(step.target, "volume_fetch", params, COPY_SECONDS, told)

@@ -260,7 +260,7 @@ def returning(now: Snapshot, after: Snapshot, state: NetworkState) -> dict[str, 
         return {}
     serving = {node.name for node in after.nodes_of(state.key, ADMITTED, DRAINING)}
     known = {node.name: str(node.address) for node in now.left_behind() if node.key == state.key}
-    known |= {node.name: str(node.address) for node in now.nodes_of(state.key)}
+    known |= {node.name: str(node.address) for node in now.nodes_of(state.key, ADMITTED, DRAINING)}
     known |= state.returning
     gone = sorted(known.keys() - serving, key=lambda name: (name not in state.returning, name))
     return {name: known[name] for name in gone[: max(0, state.count - len(after.admitted(state.key)))]}

@@ -17,7 +17,7 @@ from odyssey.planning.documents import DARK, binding, neighbours, node_spec, rea
 from odyssey.planning.images import Image, resolve_image
 from odyssey.planning.operations import ADD, RETIRE, WITHDRAW, Draft
 from odyssey.planning.placement import Allocator
-from odyssey.planning.steps import Fetch, PlanRefused
+from odyssey.planning.steps import CopyStep, Fetch, PlanRefused
 from odyssey.planning.targets import Target, fresh
 from odyssey.planning.tasks import run_tasks
 from odyssey.planning.volumes import find_home
@@ -191,15 +191,15 @@ _TURNS = {
 
 
 def start(
-    builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], phase: str, home: str | None = None
+    builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], phase: str, copy: CopyStep | None = None
 ) -> None:
     """Append the transaction that starts nodes, each of the revision from which its definition was made.
 
-    Tasks of the revision that have not run yet run before. `home` is the host to which their volumes were copied.
+    Tasks of the revision that have not run yet run before. A node whose volumes were copied starts with the `copy`.
     """
     for network in {network.key: network for network, _ in wanted}.values():
         run_tasks(builder, network)
-    nodes = _placed(builder, allocator, wanted, phase, home)
+    nodes = _placed(builder, allocator, wanted, phase, copy.target if copy is not None else None)
     draft = Draft(titled("start standby" if phase == STANDBY else "start", nodes), ADD)
     for node in nodes:
         store_node(draft, node)
@@ -207,9 +207,9 @@ def start(
         draft.admit(node.host, node.name, standby=phase == STANDBY)
         draft.dark(binding_document(node.name), binding(node, DARK))
         draft.intend("admit", binding_document(node.name), binding(node, phase))
-        if home is not None:
-            draft.event("volume.moved", node=node.name, host=home)
         draft.event("node.standby" if phase == STANDBY else "node.admitted", **builder.told(node))
+    if copy is not None:
+        draft.adopt(copy.target, copy.node, copy.volumes)
     keys = {node.key for node in nodes}
     stateful = (key for key in keys if builder.network(key).stateful)
     builder.recount(draft, keys, {key: {one.name: one.host for one in nodes if one.key == key} for key in stateful})

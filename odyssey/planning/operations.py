@@ -82,6 +82,11 @@ class Draft:
         stage = self._agents[host].setdefault("admit", {"nodes": []})
         stage.setdefault("standby" if standby else "nodes", []).append(node)
 
+    def adopt(self, host: str, node: str, volumes: Iterable[str]) -> None:
+        """Let the copies that an agent has be the volumes of their node."""
+        self._agents[host].setdefault("admit", {"nodes": []})["volumes"] = list(volumes)
+        self.event("volume.moved", node=node, host=host)
+
     def file(self, host: str, node: str, document: Document) -> None:
         """Let an agent replace the neighbour file of a node."""
         self._agents[host].setdefault("neighbours", {"files": {}})["files"][node] = document

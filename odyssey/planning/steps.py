@@ -198,8 +198,7 @@ class FetchStep:
 class CopyStep:
     """Copy the `volumes` (paths by name) of a node from `source`, whose agent listens at `exchange`, to `target`.
 
-    Only what differs is sent. The `final` copy is of volumes that nobody writes any more; with `keep` no node is about
-    to start, so it counts as finished at once.
+    Only what differs is sent. The `final` copy is of volumes that nobody writes any more.
     """
 
     node: str
@@ -209,7 +208,6 @@ class CopyStep:
     exchange: str
     target: str
     final: bool = False
-    keep: bool = False
 
     @property
     def title(self) -> str:

@@ -48,6 +48,18 @@ def present_name(snapshot: Snapshot, node: str, home: str) -> str:
     return found.pop() if len(found) == 1 else home
 
 
+def is_old(snapshot: Snapshot, host: str, volume: Volume) -> bool:
+    """Whether the volume's node has its data on another host."""
+    home = snapshot.homes().get(volume.network or "", {}).get(volume.node)
+    return home is not None and present_name(snapshot, volume.node, home) != host
+
+
+def is_awaited(snapshot: Snapshot, host: str, volume: Volume) -> bool:
+    """Whether the volume's node is wanted, does not serve now, and will come back to it."""
+    state = snapshot.networks.get(volume.network or "")
+    return state is not None and volume.node in state.returning and not is_old(snapshot, host, volume)
+
+
 def other_owner(snapshot: Snapshot, host: str, volume: Volume, key: str) -> str | None:
     """The network whose data a volume holds, None if that is `key` or nobody knows.
 
@@ -139,7 +151,7 @@ def volume_changes(before: Snapshot, after: Snapshot) -> Iterator[Change]:
             continue  # it stays where it is, and only its host is called otherwise
         if (host, name) not in left and volume.node not in starting:
             yield Change("-", "volume", f"{host}/{name}", f"of {volume.node}, with all data")
-        elif host in leaving:
+        elif host in leaving and not is_old(before, host, volume):
             detail = f"out of reach: {host} leaves; {volume.node} does not start without it, but with --new-volume"
             yield Change("~", "volume", f"{host}/{name}", detail)
 
@@ -153,6 +165,8 @@ def volume_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
         hosts = sorted({at[0] for at, it in known.items() if at[1] in own and it.network in (None, node.key)})
         if hosts and node.host not in hosts:
             yield f"{node.name} begins with an empty volume; the one before stays on {', '.join(hosts)}"
+        elif hosts and node.name not in before.homes().get(node.key, {}):
+            yield f"{node.name} starts with what it left on {node.host} at some time, which may not be its last data"
     for key, left in _left_behind(starting.values(), after, known).items():
         yield f"nodes of {key} start without volumes that they had before: {listed(left)}"
     for key in sorted({node.key for node in starting.values() if not before.nodes_of(node.key)}):

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from agents.docker.containers import NETWORK, VOLUME, Owner
+from agents.docker.containers import NETWORK, RSYNC, VOLUME, Owner
 from agents.docker.copies import Copies
 from agents.docker.engine import DockerEngine
 from agents.docker.volumes import Volumes
@@ -58,10 +58,10 @@ class Host:
     async def fetch(self, other: Host, **more: Any) -> None:
         source = {"host": other.owner.host, "address": other.exchange.address}
         params = {"volume": DATA, "source": source, "node": NODE, "network": "shop/db", "path": "/data"}
-        await self.copies.call("volume_fetch", {**params, "size": 0, "final": False, "keep": False, **more}, _unheard)
+        await self.copies.call("volume_fetch", {**params, "size": 0, "final": False, **more}, _unheard)
 
-    async def copy(self, other: Host, *, final: bool = False, keep: bool = False) -> None:
-        await self.fetch(other, **await other.offer(final=final), final=final, keep=keep)
+    async def copy(self, other: Host, *, final: bool = False) -> None:
+        await self.fetch(other, **await other.offer(final=final), final=final)
 
     async def close(self) -> None:
         await self.exchange.close()
@@ -109,7 +109,7 @@ async def test_the_last_copy_is_the_same_in_all_that_a_program_can_see(hosts: tu
         mkfifo pipe; truncate -s 64M holes; echo 3 > program; chown -R 999:998 .; chmod 6750 program; chmod 700 . a
     """
     await asyncio.to_thread(subprocess.run, ["sh", "-ec", script], cwd=old.folder, check=True)
-    os.setxattr(old.folder / "table", "user.checksum", b"1")
+    os.setxattr(old.folder / "table", "user.rsync.%stat", b"1")
     await new.copy(old)
     assert picture(new.folder) == picture(old.folder) and (await new.volumes.all())[DATA].unfinished
 
@@ -119,7 +119,8 @@ async def test_the_last_copy_is_the_same_in_all_that_a_program_can_see(hosts: tu
     with (old.folder / "table").open("r+b") as table:
         table.write(b"as by mmap: neither size nor time tell of it")
     os.utime(old.folder / "table", ns=(before.st_atime_ns, before.st_mtime_ns))
-    await new.copy(old, final=True, keep=True)
+    await new.copy(old, final=True)
+    await new.volumes.adopt(DATA)
     assert picture(new.folder) == picture(old.folder) and not (await new.volumes.all())[DATA].unfinished
     assert (new.folder / "holes").stat().st_blocks < 100
 
@@ -164,10 +165,28 @@ async def test_a_sender_that_dies_is_no_success(hosts: tuple[Host, Host], monkey
 
     monkeypatch.setattr(Transfer, "count", kill)
     with pytest.raises(NodeError, match="did not come whole from h1"):
-        await new.copy(old, final=True, keep=True)
+        await new.copy(old, final=True)
     assert (await new.volumes.all())[DATA].unfinished
     await new.copy(old, final=True)
     assert picture(new.folder) == picture(old.folder)
+
+
+async def test_both_ends_go_with_a_copy_that_nobody_wants_any_more(hosts: tuple[Host, Host]) -> None:
+    old, new = hosts
+    os.truncate(old.folder / "table", 1 << 40)
+    copying = asyncio.create_task(new.copy(old))
+    await until(lambda: bool(new.client.containers() and list(new.folder.iterdir())), "the copy has begun")
+    copying.cancel()
+    await asyncio.wait([copying])
+    await until(lambda: not old.client.containers(all=True), "the sender has gone")
+
+
+async def test_what_a_dead_engine_left_of_a_copy_keeps_no_volume(hosts: tuple[Host, Host]) -> None:
+    old, _ = hosts
+    binds = old.client.create_host_config(binds=[f"{DATA}:/volume"])
+    old.client.create_container(WEB, host_config=binds, labels=old.owner.labels(RSYNC))
+    assert not await old.volumes.users()
+    await old.volumes.erase(DATA)
 
 
 @pytest.mark.parametrize("measured", [True, False])

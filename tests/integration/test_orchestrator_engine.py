@@ -353,8 +353,10 @@ async def test_a_network_scales_while_a_volume_is_copied_and_a_failed_move_keeps
     moving = asyncio.create_task(world.call("moveVolume", "move", {"platform": "shop", "Network": node}))
     await until(lambda: "move/h3" in world.engine.locks.taken(), "the move has begun")
     await world.call("scaleNetwork", "more", {"platform": "shop", "Network": {"name": "db", "count": 2}})
-    for end in (None, None, "the disk is full"):
-        world.runner.copied.put_nowait(end)
+    world.runner.copied.put_nowait(None)
+    world.runner.copied.put_nowait(None)
+    await until(lambda: "copy what changed from h1 to h3 (call move)" in world.decider.waits.get("shop/db", ""))
+    world.runner.copied.put_nowait("the disk is full")
     error = (await moving)["error"]
     assert (error["code"], error["undone"]) == ("not_copied", True) and not world.engine.locks.taken()
     assert world.hosts() == {"shop-db-1": "h1", "shop-db-2": "h2"}

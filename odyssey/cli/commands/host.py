@@ -136,10 +136,10 @@ def _use(app: App, wanted: Mapping[str, Any], options: Mapping[str, Any]) -> Non
 @click.option("--lost", is_flag=True, help="It never comes back: take its nodes out of the switches at once.")
 @call_options
 def rm(app: App, /, name: str, lost: bool, **options: Any) -> None:
-    """Remove host NAME from the inventory.
+    """Remove host NAME, which is lost, from the inventory.
 
-    One that answers is drained first. With --lost its nodes are given up, and others take their place; volumes on it
-    are out of reach.
+    Its nodes are given up, and others take their place; volumes on it are out of reach. One that still answers you
+    drain, and then leave out of the inventory (docs/operations.md).
     """
     if not lost:
         advice = f"Empty it first: odysseyctl host drain {name}; then leave it out of the inventory"

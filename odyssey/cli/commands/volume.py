@@ -12,7 +12,7 @@ import click
 from odyssey.cli.app import App, Group
 from odyssey.cli.completion import known_names
 from odyssey.cli.exits import Exit, Failure
-from odyssey.cli.submit import CallOptions, call_options, carry_out
+from odyssey.cli.submit import CallOptions, call_options, carry_out, finish, submit
 from odyssey.cli.table import Column
 from odyssey.cli.text import plural, since, size
 from rdmp.texts import similar
@@ -61,7 +61,7 @@ def rm(
         raise click.UsageError("say which volumes, or --unused")
     chosen = CallOptions(**options)
     known = app.ask("volume.list", {"platform": platform or None})["volumes"]
-    idle = [_full(item) for item in known if item["connected"] and not item["user"]]
+    idle = [_full(item) for item in known if item["connected"] and not item["user"] and not item.get("awaited")]
     wanted = idle if unused else [_find(known, name) for name in dict.fromkeys(names)]
     if not wanted:
         app.out.note("there is no volume that no node uses")
@@ -82,13 +82,13 @@ def rm(
 @volume.command()
 @click.argument("node", shell_complete=known_names("node"))
 @click.argument("host", shell_complete=known_names("host"))
-@click.option("--platform", help="Look for NODE in this platform only.", shell_complete=known_names("platform"))
+@click.option("--platform", help="That of NODE, if you may not see all.", shell_complete=known_names("platform"))
 @call_options
 def move(app: App, /, node: str, host: str, platform: str | None, **options: Any) -> None:
     """Move NODE to HOST with its volumes; it keeps name and address.
 
     They are copied while it serves. Then it stops, what changed is copied, and it starts on HOST. If anything fails, it
-    runs on where it was. The old volumes stay until you remove them.
+    runs on where it was. The old volumes stay until you remove them. `host cordon HOST` ends a move that copies.
     """
     known = app.ask("volume.list", {"platform": platform or None})["volumes"]
     found = {(item["platform"], item["network"]) for item in known if item["node"] == node and item["network"]}
@@ -99,7 +99,12 @@ def move(app: App, /, node: str, host: str, platform: str | None, **options: Any
         raise Failure(f"several platforms have volumes of a node {node}: say which by --platform", Exit.REFUSED)
     platform, network = found.pop()
     system = {"platform": platform, "Network": {"name": network, "Node": {"name": node, "host": host}}}
-    carry_out(app, "moveVolume", system, CallOptions(**options))
+    answer = submit(app, "moveVolume", system, CallOptions(**options))
+    copies = (step for step in answer.get("plan", {}).get("steps", ()) if step["kind"] == "copy" and step["final"])
+    for step in copies if answer["state"] == "done" else ():
+        old = " ".join(f"{step['source']}/{name}" for name in step["volumes"])
+        app.out.note(f"once you have seen that all is there: odysseyctl volume rm {old}")
+    finish(app, answer)
 
 
 def _full(item: Mapping[str, Any]) -> str:
@@ -121,7 +126,9 @@ def _find(known: Sequence[Mapping[str, Any]], name: str) -> str:
 
 def _row(item: Mapping[str, Any]) -> dict[str, Any]:
     used = f"{since(item['used'])} ago" if item["used"] else None
-    state = "unfinished copy" if item.get("unfinished") else "in use" if item["user"] else used
+    old = f"old copy, {used}" if used else "old copy"
+    states = {"unfinished": "unfinished copy", "user": "in use", "awaited": "its node waits for it", "old": old}
+    state = next((text for key, text in states.items() if item.get(key)), used)
     return {
         **item,
         "size": None if item["size"] is None else size(item["size"]),

@@ -47,23 +47,22 @@ class HomeGoal(NetworkGoal):
         paths = {name: volume.path for name, volume in volumes.items()}
         copy = CopyStep(self.node, network.key, paths, source, now.holdings[source].exchange or "", self.host)
         builder.wait(copy)
+        builder.reason = f"it moves from {source} to {self.host}"
         node = now.nodes.get(self.node)
         phase = self._stop(builder, network)
-        builder.wait(replace(copy, final=True, keep=phase is None))
+        builder.wait(replace(copy, final=True))
         there = replace(now.holdings[self.host], volumes={**(now.volumes_of(self.host) or {}), **volumes})
         builder.now = replace(builder.now, holdings={**now.holdings, self.host: there})
         if phase is None:
             draft = Draft(f"let {self.node} find its volumes on {self.host}", ADD)
             builder.recount(draft, [network.key], {network.key: {self.node: self.host}})
-            draft.event("volume.moved", node=self.node, host=self.host)
+            draft.adopt(self.host, self.node, volumes)
             builder.add(draft)
         else:
             made = builder.made(network.key) if node is None else builder.definition(node)
             ordinal = node_ordinal(self.platform, self.network, self.node)
             assert ordinal is not None
-            start(builder, Allocator(builder.now), [(made, ordinal)], phase, self.host)
-        old = " ".join(f"{source}/{name}" for name in volumes)
-        builder.notes.append(f"afterwards odysseyctl volume rm {old} removes what stays on {source}")
+            start(builder, Allocator(builder.now), [(made, ordinal)], phase, copy)
         users = map(network_document, (network.key, *now.dependents(network.key)))
         return {*users, node_document(self.node), *copy.locks}
 
@@ -104,12 +103,12 @@ class HomeGoal(NetworkGoal):
         told = now.volumes_of(self.host)
         older = [
             f"{self.host}/{name}" for name, one in sorted((told or {}).items())
-            if name in volumes and not (one.unfinished and one.network == network.key)
+            if one.node == self.node and not (name in volumes and one.unfinished and one.network == network.key)
         ]  # fmt: skip
         if told is None:
             why = "it does not answer"
         elif older:
-            why = f"it has older ones of these names; if nobody needs them: odysseyctl volume rm {' '.join(older)}"
+            why = f"it has older ones of that node; if nobody needs them: odysseyctl volume rm {' '.join(older)}"
         elif not hosts[self.host].matches(network.labels):
             why = "its labels do not match"
         elif not (why := now.closed(self.host) or ""):

@@ -14,7 +14,7 @@ from odyssey.planning.builder import ALL_PLATFORMS, Builder
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.operations import ERASE, Draft, listed
 from odyssey.planning.steps import PlanRefused
-from odyssey.planning.volumes import At, known_volumes, present_name
+from odyssey.planning.volumes import At, is_awaited, known_volumes, present_name
 from schemas import Fault
 
 PATH = "$.data[0].System.Volume.name"
@@ -56,6 +56,9 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
             yield fault(PATH, f"{host}/{name}", f"a volume that no node uses: {node.name} runs there")
         elif snapshot.volumes_of(host) is None and host in hosts:
             yield fault(PATH, f"{host}/{name}", f"the agent of {host} to be connected, because it removes the volume")
+        elif is_awaited(snapshot, host, volume) and host in hosts:
+            expected = f"a volume that no node uses: {volume.node} waits to come back to it; scale it away first"
+            yield fault(PATH, f"{host}/{name}", expected)
 
 
 def _emptied(now: Snapshot, volumes: Mapping[At, Volume]) -> set[tuple[str, str]]:

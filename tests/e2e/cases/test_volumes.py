@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import docker
@@ -73,6 +74,19 @@ async def test_a_node_moves_with_what_it_wrote_last_and_comes_back_if_it_cannot(
     (before,), old = await world.nodes("db", "admitted"), await engine(world)
     target = "h2" if before["host"] == "h1" else "h1"
     new = docker.APIClient(f"unix://{world.lab.docker_socket(target)}")
+
+    run(old, f"truncate -s 1T {BESIDE}")
+    endless = asyncio.create_task(world.ctl("volume", "move", NODE, target, check=False))
+
+    async def copies() -> bool:
+        return bool(new.containers(filters={"name": "rsync"}))
+
+    await until(copies, 60, lambda: "the copy began")
+    await world.ctl("host", "cordon", target)
+    ended = await endless
+    await world.ctl("host", "uncordon", target)
+    assert "cordoned" in ended.err and "Nothing was changed" in ended.err
+    run(old, f"rm {BESIDE}")
 
     new.create_container(VOLUME, name=NODE)  # in the way, which nobody sees before the start
     failed = await world.ctl("volume", "move", NODE, target, check=False)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from agents.attached import Attached, Wish
@@ -143,6 +144,9 @@ class FakeDriver(HostDriver):
 
     async def volume_sizes(self) -> Mapping[str, int]:
         return dict.fromkeys(self.standing_volumes, 4096)
+
+    async def adopt(self, volume: str) -> None:
+        self.standing_volumes[volume] = replace(self.standing_volumes[volume], unfinished=False)
 
     async def erase(self, volume: str) -> None:
         if volume in self.fails:

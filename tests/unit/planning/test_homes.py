@@ -9,7 +9,8 @@ import pytest
 
 from odyssey.model.holdings import Volume
 from odyssey.planning.goals import HostGoal, ScaleGoal, plan
-from odyssey.planning.steps import CopyStep
+from odyssey.planning.steps import TransactionStep
+from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning.test_volumes import DATA, database, seen, stopped, told
 from tests.unit.planning.wishes import apply_platform, move_volume, remove_volumes
 from tests.unit.planning.worlds import World, check, network, platform, refusal, running, titles
@@ -63,10 +64,29 @@ def test_from_each_step_one_way_leads_on_and_one_back(done: int, use: str) -> No
         assert other.state.nodes == {NODE: replace(before.nodes[NODE], host=host)}
 
 
+@pytest.mark.parametrize("done", [2, 4])
+def test_after_a_crash_the_node_with_the_data_serves_and_not_one_that_stands_by(done: int) -> None:
+    world = having(running(database(standby=1)))
+    before = world.state.nodes
+    for step in plan(world.state, MOVE.goal(world.state)).steps[:done]:
+        world.carry_out(step)
+    Cluster(world).settle()
+    assert world.state.nodes == before
+
+
+def test_only_old_volumes_of_a_node_that_waits_can_be_removed() -> None:
+    world = having(running(database()), h2={DATA: OWN})
+    world.reach(HostGoal("h1", "draining", "", True))
+    Cluster(world).settle()
+    assert "waits to come back" in str(refusal(world, remove_volumes((f"h1/{DATA}",))))
+    assert world.wish(remove_volumes((f"h2/{DATA}",))).steps
+
+
 def test_a_node_that_nobody_wants_now_finds_its_volume_there_later() -> None:
     world = having(stopped())
-    made = world.wish(MOVE)
-    assert not world.state.nodes and [one.keep for one in made.steps if isinstance(one, CopyStep)] == [False, True]
+    last = world.wish(MOVE).steps[-1]
+    assert isinstance(last, TransactionStep) and not world.state.nodes
+    assert last.participants["h2"]["stages"] == {"admit": {"nodes": [], "volumes": [DATA]}}
     assert told(having(world, h2={DATA: OWN}).reach(ScaleGoal("shop", "db", 1))) == {NODE: "~ found on h2"}
 
 
@@ -83,6 +103,7 @@ def test_what_cannot_work_is_refused_before_anything_stops() -> None:
 
     world = running(database())
     assert f"odysseyctl volume rm h2/{DATA}" in why(having(world, h2={DATA: OWN}))
+    assert f"rm h2/{NODE}-0a" in why(having(world, h2={f"{NODE}-0a": OWN})), "it would be mixed with the new ones"
     assert "h1 does not have them any more" in why(having(world, h1={}))
     assert "a host of the inventory" in why(having(world), host="h9")
     assert f"that has volumes: {NODE}" in why(world, node="shop-db-7")

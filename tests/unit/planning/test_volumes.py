@@ -205,7 +205,8 @@ def test_a_plan_tells_of_what_nodes_wrote_and_will_not_see() -> None:
     stateless = apply_platform(platform({"db": network(3)}))
     made = plan(covered, stateless.goal(covered))
     assert made.notes == (f"nodes of shop/db start without volumes that they had before: h1/{DATA}",)
-    assert plan(covered, apply_platform(database()).goal(covered)).notes == ()
+    (note,) = plan(covered, apply_platform(database()).goal(covered)).notes
+    assert "starts with what it left on h1" in note, "no state tells that this was its home"
 
 
 def test_a_plan_tells_of_an_older_volume_on_another_host() -> None:

@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What the engine keeps of a call while it runs, and how its steps end. Nothing of it outlives the process."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from odyssey.orchestrator.calls import Call
+from odyssey.services import Wish
+from rdmp.rpc import RpcError
+
+MayHearOf = Callable[[str], bool]
+"""Whether whoever calls may be told the names of a platform, and of its networks and nodes."""
+PROGRESS_QUEUE = 1000
+
+
+@dataclass(slots=True)
+class Work:
+    """A call that runs in this process, and who watches it."""
+
+    call: Call
+    wish: Wish
+    may_hear_of: MayHearOf = lambda _: True
+    undoing: bool = False
+    """Whether it leads back by now, to what was there before."""
+    own: bool = False
+    """Whether nobody asked for it: then it waits for nobody, and is looked at anew."""
+    places: bool = True
+    """Whether it may start nodes, so that hosts have to be asked what they have for them."""
+    task: asyncio.Task[Mapping[str, Any]] | None = None
+    placements: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """Nodes that the plan will start: they take room on their hosts before they exist."""
+    avoid: dict[str, str] = field(default_factory=dict)
+    """Hosts and standby nodes that the call does without from now on, and why."""
+    doing: str = ""
+    """The title of the step that it has come to."""
+    watches: bool = False
+    """Whether nothing is left to do but to tell how what odysseyd does goes on."""
+    watchers: list[asyncio.Queue[Mapping[str, Any] | None]] = field(default_factory=list)
+    history: list[Mapping[str, Any]] = field(default_factory=list)
+
+    def tell(self, message: Mapping[str, Any]) -> None:
+        """Pass progress on to those who watch, and keep it for those who come later."""
+        if len(self.history) < PROGRESS_QUEUE:
+            self.history.append(message)
+        for queue in self.watchers:
+            if queue.qsize() < queue.maxsize - 1:  # progress may be thinned for a slow screen; the answer is never
+                queue.put_nowait(message)
+
+
+@dataclass(frozen=True, slots=True)
+class End:
+    """How the steps of a plan ended; `avoid` is what another plan would do better without, and why."""
+
+    state: str = "done"
+    error: Mapping[str, Any] | None = None
+    avoid: Mapping[str, str] = field(default_factory=dict)
+    final: bool = False
+    """Whether there is nothing to lead back from: what failed came before all changes, or was watched after them."""
+
+    def without_a_way(self, refused: RpcError) -> End:
+        """The same end, and why no other plan was tried."""
+        error = dict(self.error or {})
+        error["message"] = f"{error.get('message')}; and there is no way without: {refused.message}"
+        return replace(self, error={**error, "faults": [fault.to_json() for fault in refused.faults]})
