@@ -30,10 +30,11 @@ class End:
 
 @dataclass(frozen=True, slots=True)
 class Cable:
-    """Two ends that are joined (a veth pair)."""
+    """Two ends that are joined (a veth pair). With `offload` they take large packets without checksums, as NICs do."""
 
     a: End
     b: End
+    offload: bool = False
 
 
 def path(name: str) -> Path:
@@ -83,7 +84,7 @@ def delete(name: str) -> None:
 def connect(cable: Cable) -> bool:
     """Lay a cable if it is not there yet, and set both ends up; returns whether it is a new one.
 
-    Transmit checksums are computed by the sender: Open vSwitch in user space forwards frames as they are.
+    Without `offload` the sender computes checksums: Open vSwitch in user space forwards frames as they are.
     """
     here, there = links(cable.a.netns), links(cable.b.netns)
     is_new = cable.a.interface not in here or cable.b.interface not in there
@@ -93,7 +94,7 @@ def connect(cable: Cable) -> bool:
                 ip(end.netns, f"link delete {end.interface}")
         a, b = f"{_described(cable.a)} index {_index(cable.a)}", _described(cable.b)
         ip(cable.a.netns, f"link add {a} type veth peer {b} netns {cable.b.netns}")
-        for end in (cable.a, cable.b):
+        for end in () if cable.offload else (cable.a, cable.b):
             run(inside(end.netns, ["ethtool", "-K", end.interface, "tx", "off"]))
     for end in (cable.a, cable.b):
         ip(end.netns, f"link set {end.interface} up")

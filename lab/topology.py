@@ -41,7 +41,7 @@ def attachment(settings: Settings, host: str, number: int) -> Cable:
 
 def management(settings: Settings, name: str) -> Cable:
     """The cable between a host or switch and the management bridge."""
-    return Cable(End(settings.netns(name), MANAGEMENT_NIC), End(settings.netns("mgmt"), f"m-{name}"))
+    return Cable(End(settings.netns(name), MANAGEMENT_NIC), End(settings.netns("mgmt"), f"m-{name}"), offload=True)
 
 
 def trunk(settings: Settings) -> Cable:
