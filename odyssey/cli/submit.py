@@ -246,8 +246,8 @@ def require_done(answer: Mapping[str, Any]) -> None:
     advice = f"Committed and kept: {', '.join(kept)}." if kept else "Nothing was changed."
     if error.get("undone"):
         advice = "What was committed before is undone."
-    elif undo := error.get("undo"):
-        advice += f" It is not undone yet ({undo['message']}); odysseyctl status tells what is missing."
+    elif error.get("undo"):
+        advice += " It could not be undone yet, so nodes may be down: odysseyctl status tells what they wait for."
     if error.get("code") == "undone":
         raise Failure(error["message"], code, advice="The nodes from before serve on, and what else changed is kept.")
     raise Failure(
