@@ -32,7 +32,7 @@ from tests.bench.measure import processor
 from tests.bench.starting import TARGET
 
 IMAGE, MEGABYTES, NODE = "bench-large:1", 450, "large-db-1"
-TURNS, EXECS = 5, 60
+TURNS, EXECS = 9, 60
 SECONDS = 600.0
 ECHO = ["/busybox", "echo", "x"]
 Pairs = list[tuple[float, float]]
