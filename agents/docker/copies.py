@@ -66,7 +66,11 @@ class Copies:
             size = await disk_usage(found["Mountpoint"], MEASURE_SECONDS)
         elif users:
             raise NodeError(f"volume {name} is still used by {', '.join(users)}, so no copy of it would be the last")
-        self._offers[name, params["to"]] = time.monotonic() + OFFER_SECONDS
+        now = time.monotonic()
+        for key, until in self._offers.copy().items():  # threads of the exchange take offers meanwhile
+            if until < now:
+                self._offers.pop(key, None)
+        self._offers[name, params["to"]] = now + OFFER_SECONDS
         return {"size": size or 0}
 
     def _dialogue(self, name: str, asker: Identity) -> Dialogue:

@@ -135,6 +135,15 @@ async def test_a_volume_goes_only_to_the_host_that_was_named_and_only_once(hosts
         await new.fetch(old)
 
 
+async def test_an_offer_for_which_nobody_came_ends(hosts: tuple[Host, Host], monkeypatch: pytest.MonkeyPatch) -> None:
+    old, new = hosts
+    monkeypatch.setattr("agents.docker.copies.OFFER_SECONDS", -1.0)
+    await old.offer("h3")
+    with pytest.raises(NodeError, match="is not offered to h2"):
+        await new.copy(old)
+    assert not old.copies._offers
+
+
 async def test_nothing_is_written_over_but_an_unfinished_copy(hosts: tuple[Host, Host]) -> None:
     old, new = hosts
     new.make()
