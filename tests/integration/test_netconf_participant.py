@@ -122,6 +122,7 @@ async def test_a_switch_that_is_away_at_commit_holds_up_all_before_anything_is_c
     tx = transaction("t1", world.wish())
     await world.prepare(tx)
     world.servers["sw1"].cut()
+    await until(lambda: not world.participant.fleet.device("sw1").connected, "the end of the session is noticed")
     with pytest.raises(CommitError, match="sw1: cannot connect"):
         await world.commit(tx)
     assert await world.holds(None, "sw2")
