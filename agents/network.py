@@ -163,8 +163,13 @@ async def _ip_when_free(lines: Sequence[str], namespace: Namespace, *, inside: b
         try:
             await _ip(["-batch", "-"], _text(left), namespace, enter=inside)
         except _BatchError as error:
-            if attempt == BUSY_TRIES or _BUSY not in str(error):
+            if _BUSY not in str(error):
                 raise
+            if attempt == BUSY_TRIES:
+                raise NetworkError(
+                    f"{error}; another interface has the node's MAC address, most likely that of a removed container"
+                    " whose namespace the kernel has not freed yet: repeat in a few minutes"
+                ) from error
             left = left[error.line - 1 :]
             await asyncio.sleep(BUSY_PAUSE)
         else:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from rdmp.participant import Refused
 from tests.integration.agent_support import (
     FABRIC_MAC,
     WIRE,
@@ -128,3 +129,14 @@ async def test_a_new_sandbox_comes_up_at_once_though_connections_hold_the_old_on
     await server.wait()
     assert [topic for topic, _ in agent.events] == ["node.restored"]
     assert host.link_names("shop-app-1") == ["fab0", "fab1", "lo"]
+
+
+async def test_a_mac_address_that_stays_in_use_is_explained(agent: Agent, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("agents.network.BUSY_TRIES", 2)
+    spec = node_spec()
+    run("ip", "link", "add", "left", "link", "eth0", "address", spec["mac"], "up", "type", "macvlan")
+    try:
+        with pytest.raises(Refused, match="another interface has the node's MAC address"):
+            await agent.add("t1", spec)
+    finally:
+        run("ip", "link", "del", "left")
