@@ -193,13 +193,17 @@ class DockerHost:
             if point.startswith(f"{folder}/"):
                 run("umount", point)
 
-    def clear(self) -> None:
-        """Remove all containers and volumes, and their NICs first: open sockets keep a namespace, and that its MACs."""
+    def remove_containers(self) -> None:
+        """Remove all containers, and their NICs first: open sockets keep a namespace, and that its MACs."""
         for item in self.client.containers(all=True):
             pid = self.client.inspect_container(item["Id"])["State"]["Pid"]
             for link in ("fab0", "fab1") if pid else ():
                 run("nsenter", "-t", str(pid), "-n", "ip", "link", "del", link, check=False)
             self.client.remove_container(item["Id"], v=True, force=True)
+
+    def clear(self) -> None:
+        """Remove all containers and volumes."""
+        self.remove_containers()
         for volume in self.client.volumes()["Volumes"] or ():
             self.client.remove_volume(volume["Name"])
 

@@ -79,8 +79,7 @@ async def test_an_abort_spares_what_was_committed_before_the_journal_was_lost(
     if then == "was stopped":
         await stop(agent, "t2")
     elif then == "was removed with Docker":
-        for name in host.names():
-            host.client.remove_container(name, force=True)
+        host.remove_containers()
     async with running_agent(host, tmp_path) as restored:  # with a journal of the moment when t1 was prepared
         await restored.participant.abort(restored.transaction("t1", operation([spec])))
         await restored.participant.restorer.restore()
