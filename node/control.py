@@ -25,6 +25,7 @@ import struct
 import subprocess
 import sys
 import threading
+import time
 import zlib
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, wait
@@ -307,10 +308,11 @@ def run(
     must not be on a volume: a former member would be started with it.
     """
     program: subprocess.Popen[bytes] | None = None
-    ended = threading.Event()
+    ended = False  # no Event: a signal handler would wait for the lock of the wait that it interrupts
 
     def end(*_: object) -> None:
-        ended.set()
+        nonlocal ended
+        ended = True
         if program is not None:
             program.send_signal(stop)
 
@@ -318,13 +320,13 @@ def run(
         signal.signal(number, end)
     channel = serve(node, port, memory)
     if callable(command):
-        while not channel.joined and not ended.wait(0.02):
-            pass
-        if ended.is_set():
+        while not channel.joined and not ended:
+            time.sleep(0.02)
+        if ended:
             sys.exit(0)
         command = command()
     program = subprocess.Popen(command)
-    if ended.is_set():  # while it was started
+    if ended:  # while it was started
         program.send_signal(stop)
     code = program.wait()
     sys.exit(code if code >= 0 else 128 - code)

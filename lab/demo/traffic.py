@@ -60,7 +60,7 @@ class Load:
         self._slowest: dict[str, float] = {}
         self._servers: Counter[str] = Counter()
         self.phase = "start"
-        self.stop = threading.Event()
+        self._stopped = False  # no Event: a signal handler would wait for the lock of the wait that it interrupts
 
     @staticmethod
     def _parse(url: str) -> tuple[str, int, str]:
@@ -69,19 +69,23 @@ class Load:
             raise SystemExit(f"traffic: {url} is not an http:// address")
         return parts.hostname, parts.port or 80, parts.path or "/"
 
+    def stop(self) -> None:
+        """Send no more; for any thread and for signal handlers."""
+        self._stopped = True
+
     def run(self) -> None:
-        """Send until `stop` is set, then wait for what is on the way and print the summary."""
+        """Send until `stop` is called, then wait for what is on the way and print the summary."""
         threads = [threading.Thread(target=self._work, daemon=True) for _ in range(self._workers)]
         for thread in threads:
             thread.start()
         due = tick = time.monotonic()
-        while not self.stop.is_set():
+        while not self._stopped:
             now = time.monotonic()
             if now >= tick:
                 self._print({"kind": "tick", **self._counts()})
                 tick = now + TICK
             if now < due:
-                self.stop.wait(min(due, tick) - now)
+                time.sleep(min(due, tick) - now)
                 continue
             self._offer(due)
             due += self._interval
@@ -193,7 +197,7 @@ def follow_phases(load: Load) -> None:
     """Take the name of the phase from each line of standard input; its end stops the load."""
     for line in sys.stdin:
         load.phase = line.strip() or load.phase
-    load.stop.set()
+    load.stop()
 
 
 def main() -> None:
@@ -212,7 +216,7 @@ def main() -> None:
         keep=options.keep, headers=options.header,
     )  # fmt: skip
     for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: load.stop.set())
+        signal.signal(number, lambda *_: load.stop())
     threading.Thread(target=follow_phases, args=(load,), daemon=True).start()
     load.run()
 
