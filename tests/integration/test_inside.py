@@ -121,6 +121,7 @@ async def test_a_command_has_a_node_of_its_own_which_goes_with_it(shop: Orchestr
         text = (await stream.read()).decode()
         (note,) = notes
         assert text == f"exec on {note['host']}" and note["node"].startswith("shop-app-run-")
+        await until(shop.members[note["host"]].reached.is_set)  # a real command cannot end before its node starts
         stream.end()
         assert await stream.result() == {"code": 0}
     member = shop.members[note["host"]]
