@@ -27,5 +27,4 @@ class Config(MemberSettings):
     allow_absent_switches: bool = False
     switch_wait_seconds: float = 5.0
     verify_seconds: float = 30.0
-    metrics_listen: Address | None = None
     lldp_seconds: float = 1.0

@@ -19,7 +19,6 @@ from controller.participant import ControllerParticipant
 from controller.switches.tenure import Tenure, TenureError
 from rdmp import daemon
 from rdmp.certificates import tell_ready
-from rdmp.metrics_server import MetricsError, MetricsServer
 from rdmp.tuning import collect_rarely
 
 _log = logging.getLogger("odyssey-controller")
@@ -27,7 +26,7 @@ _log = logging.getLogger("odyssey-controller")
 
 def main() -> None:
     """Entry point of ``odyssey-controller``."""
-    unusable = (MetricsError, TenureError)
+    unusable = (TenureError,)
     daemon.main("odyssey-controller", "Odyssey's controller of the switches.", Config, run, unusable, (IntentRefused,))
 
 
@@ -52,14 +51,12 @@ async def _serve(config: Config, member: daemon.Member) -> None:
         wait_seconds=config.switch_wait_seconds,
         lldp_seconds=config.lldp_seconds,
     )
-    context, for_switches = member.files.server_context(), switch_context(member.files, config.switch_tls)
+    for_switches = switch_context(member.files, config.switch_tls)
     switches = participant.switches
     terminator = Terminator(identity.cluster, for_switches, switches.connected, switches.admission.refuse)
 
     async def measured() -> Iterable[Metric]:
-        return families(await participant.views.snapshot())
-
-    metrics = MetricsServer(measured, identity.cluster, context)
+        return families(await participant.views.snapshot()) if participant.restored.is_set() else ()
 
     async def listen() -> None:
         # Not before the intent is known: a switch must never be compared with nothing.
@@ -67,16 +64,12 @@ async def _serve(config: Config, member: daemon.Member) -> None:
         try:
             port = await terminator.start(*config.openflow_listen)
             _log.info("%s listens for switches on %s:%d", identity, config.openflow_listen[0], port)
-            if config.metrics_listen is not None:
-                port = metrics.start(*config.metrics_listen)
-                _log.info("metrics on %s:%d", config.metrics_listen[0], port)
             tell_ready(_log, f"{identity} is ready", member.files)
             await asyncio.Event().wait()  # until it is cancelled
         finally:
             await terminator.stop()
-            await metrics.stop()
 
-    await member.serve(participant, listen(), [context, for_switches])
+    await member.serve(participant, listen(), [for_switches], measured)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,15 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from lab.settings import ENROL_PORT, EXCHANGE_PORT, MANAGEMENT_ADDRESS, OPENFLOW_PORT, RDMP_PORT, Settings
+from lab.settings import (
+    ENROL_PORT,
+    EXCHANGE_PORT,
+    MANAGEMENT_ADDRESS,
+    METRICS_PORTS,
+    OPENFLOW_PORT,
+    RDMP_PORT,
+    Settings,
+)
 from odyssey.security.ca import CertificateAuthority
 
 SECRETS = {
@@ -91,6 +99,7 @@ def odysseyd_config(settings: Settings) -> Mapping[str, Table]:
             "unix_socket": str(settings.unix_socket),
             "tls_listen": f"{MANAGEMENT_ADDRESS}:{RDMP_PORT}",
             "enrol_listen": f"{MANAGEMENT_ADDRESS}:{ENROL_PORT}",
+            "metrics_listen": f"{MANAGEMENT_ADDRESS}:{METRICS_PORTS['odysseyd']}",
         }
     }
 
@@ -103,6 +112,7 @@ def controller_config(settings: Settings) -> Mapping[str, Table]:
             "state_dir": str(settings.directory / "controller" / "state"),
             "pki_dir": str(pki_directory(settings, "controller")),
             "openflow_listen": f"{MANAGEMENT_ADDRESS}:{OPENFLOW_PORT}",
+            "metrics_listen": f"{MANAGEMENT_ADDRESS}:{METRICS_PORTS['controller']}",
         }
     }
 
@@ -119,6 +129,7 @@ def agent_config(settings: Settings, host: str) -> Mapping[str, Table]:
             "secrets_dir": str(directory / "secrets"),
             "pki_dir": str(directory / "pki"),
             "listen": f"{settings.management_address(host)}:{EXCHANGE_PORT}",
+            "metrics_listen": f"{settings.management_address(host)}:{METRICS_PORTS['agent']}",
         }
     }
 

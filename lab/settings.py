@@ -22,6 +22,7 @@ RDMP_PORT = 7420
 ENROL_PORT = 7421
 EXCHANGE_PORT = 7422
 OPENFLOW_PORT = 6653
+METRICS_PORTS = {"odysseyd": 9463, "controller": 9464, "agent": 9465}
 
 DIRECTORY_LENGTH = 60
 """Characters: a socket's path may have 107 (unix(7)), and containerd's lies 42 below the lab's directory."""

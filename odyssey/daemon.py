@@ -51,6 +51,7 @@ from rdmp import daemon
 from rdmp.certificates import OwnCertificate
 from rdmp.enrolment import own_identity, pki_files
 from rdmp.hub import Hub
+from rdmp.metrics_server import serving
 from rdmp.process import notify, stop_signal
 from rdmp.settings import ConfigError
 from rdmp.tls import Identity
@@ -100,6 +101,7 @@ async def running(config: Config) -> AsyncIterator[Hub]:
         for record in state.view.unfinished():
             bus.carry_out(record.id)
         contexts = await _serve(config, hub)
+        contexts += await stack.enter_async_context(serving(config))
         if authority and tokens and config.enrol_listen:
             context = enrol_context(config.pki_dir / "cert.pem", config.pki_dir / "key.pem")
             contexts.append(context)

@@ -19,6 +19,7 @@ from rdmp.tls import IdentityError
 if TYPE_CHECKING:
     import ssl
 
+    from rdmp.metrics_server import Ask
     from rdmp.participant import Participant
     from rdmp.runner import ParticipantRunner
 
@@ -85,12 +86,22 @@ class Member:
         self._runner.publish(topic, data)
 
     async def serve(
-        self, participant: Participant, work: Coroutine[Any, Any, None], contexts: Sequence[ssl.SSLContext] = ()
-    ) -> None:
+        self, participant: Participant, work: Coroutine[Any, Any, None], contexts: Sequence[ssl.SSLContext] = (),
+        metrics: Ask | None = None,
+    ) -> None:  # fmt: skip
         """Run until a signal comes, or until the participant or ``work`` ends; raises what ended it early.
 
         ``work`` is cancelled before the participant ends.  ``contexts`` are those of servers with our certificate.
+        ``metrics`` gives what Prometheus is told besides that of every daemon; it may be asked before ``restore``.
         """
+        from rdmp.metrics_server import serving  # commands such as `join` start without
+
+        async with serving(self._config, metrics) as more:
+            await self._take_part(participant, work, [*contexts, *more])
+
+    async def _take_part(
+        self, participant: Participant, work: Coroutine[Any, Any, None], contexts: Sequence[ssl.SSLContext]
+    ) -> None:
         from rdmp.runner import ParticipantRunner  # odysseyd is no participant, and starts without
 
         config = self._config

@@ -80,6 +80,8 @@ class Settings:
     state_dir: Path
     pki_dir: Path
     log_level: LogLevel = "INFO"
+    metrics_listen: Address | None = None
+    """Where Prometheus asks; without it nothing listens."""
     rdmp: Limits = field(default_factory=Limits)
 
 
