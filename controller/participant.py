@@ -17,6 +17,7 @@ from controller.intent.fabric import IntentRefused
 from controller.switches.channel import ChannelError
 from controller.switches.switches import Publish, Switches
 from controller.switches.tenure import Tenure
+from controller.switches.waking import Waker
 from rdmp.participant import Effect, Participant, Refused, Transaction
 from rdmp.rpc import RpcError, check_call
 
@@ -57,7 +58,9 @@ class ControllerParticipant(Participant):
         self.discovery = Discovery(
             inventory, tenure.leads, publish, switches.ports, switches.is_filled, lldp_seconds
         )
-        self.switches.companions.append(self.discovery.serve)
+        waker = Waker(lambda: self._ledger.compilation.intent, tenure.leads, publish)
+        switches.companions += [self.discovery.serve, waker.serve]
+        switches.on_applied = waker.applied
         self._queries = Queries(lambda: self._ledger, self.switches, self.discovery, tenure)
         self.views = self._queries.views
 

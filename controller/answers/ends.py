@@ -94,6 +94,12 @@ def policies_between(intent: Intent, source: End, target: End) -> Iterator[Polic
             yield policy
 
 
+def _asleep(service: ServiceAddress | None) -> str:
+    if service is None or not service.sleeps:
+        return ""
+    return "; the network sleeps, and a declared TCP connection to its service address wakes it"
+
+
 def _address(text: str) -> Address | None:
     try:
         return ip_address(text)
@@ -135,7 +141,7 @@ class _Finder:
         if address is None:
             raise UnknownEnd(f"the service of {service.network} has no {self.family.name} address")
         if not nodes:
-            raise UnknownEnd(f"no node serves {address}, the service address of {service.network}")
+            raise UnknownEnd(f"no node serves {address}, the service address of {service.network}{_asleep(service)}")
         member = self._node(self.intent.bindings[sorted(nodes)[0]])
         return replace(member, name=f"service of {service.network}", address=address, service=service, note=note)
 
@@ -184,8 +190,9 @@ class _Finder:
             (not one.phase.serves, one.node) for one in self.intent.bindings.values() if one.network == keys[0]
         )
         if not nodes:
-            raise UnknownEnd(f"network {keys[0]} has no node")
-        return self._node(self.intent.bindings[nodes[0][1]], f"{text} is a network: taken its node {nodes[0][1]}")
+            raise UnknownEnd(f"network {keys[0]} has no node{_asleep(service)}")
+        note = f"{text} is a network: taken its node {nodes[0][1]}{_asleep(service)}"
+        return self._node(self.intent.bindings[nodes[0][1]], note)
 
     def _examples(self) -> str:
         names = [*sorted(self.intent.bindings)[:NAMED_EXAMPLES], *self.inventory.borders]

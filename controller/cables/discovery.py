@@ -16,6 +16,7 @@ from controller.cables.cabling import FAULTS, Cable, Heard, Nic, Seen, judge
 from controller.cables.closing import Closer
 from controller.cables.liveness import Liveness
 from controller.cables.signer import Signer
+from controller.entries.flows import ETH_LLDP
 from controller.intent.fabric import Inventory, SwitchPort
 from controller.switches.channel import Channel, ChannelError
 from controller.switches.portwatch import PortWatch
@@ -81,7 +82,7 @@ class Discovery:
 
         After each pause the cables are judged by what came of it, and those that are dead taken out of use.
         """
-        channel.on_packet(lambda port, frame: self._received(SwitchPort(name, port), frame))
+        channel.on_packet(ETH_LLDP, lambda port, frame: self._received(SwitchPort(name, port), frame))
         told = ""
         while True:
             inventory, begun = self.inventory(), time.monotonic()

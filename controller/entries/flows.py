@@ -285,7 +285,7 @@ def is_our_group(group: int) -> bool:
 
 def is_our_meter(meter: int) -> bool:
     """Tell whether the meter id carries our tag; switches have few meters, so ids are small."""
-    return meter >> 8 == OUR_TAG
+    return OUR_TAG in (meter >> 8, meter >> 12)
 
 
 @dataclass(frozen=True, slots=True)

@@ -205,6 +205,7 @@ def _parse_service(key: str, value: Mapping[str, Any]) -> ServiceAddress:
         address6=_address6(value.get("address6")),
         slots=tuple(value["slots"]),
         pins={IPv4Network(prefix): node for prefix, node in sorted(value.get("pins", {}).items())},
+        wakes=value.get("wakes", False),
     )
 
 

@@ -254,6 +254,7 @@ class ServiceAddress:
     """One address for the nodes of a network.
 
     ``slots`` names the node of each slot; ``pins`` the node for the clients of a prefix, on switches with one table.
+    ``wakes``: while there are no slots, a TCP connection asks for a node.
     """
 
     key: str
@@ -262,6 +263,12 @@ class ServiceAddress:
     address6: IPv6Address | None
     slots: tuple[str, ...]
     pins: Mapping[IPv4Network, str] = field(default_factory=dict)
+    wakes: bool = False
+
+    @property
+    def sleeps(self) -> bool:
+        """Tell whether first packets go to the controller."""
+        return self.wakes and not self.slots
 
     def address_of(self, family: Family) -> Address | None:
         """Return the address in a family."""

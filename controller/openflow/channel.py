@@ -84,7 +84,7 @@ class OpenFlowChannel(Channel):
         self._requests: dict[int, _Request] = {}
         self._refusals: dict[int, Any] = {}  # errors that answer a message of ours, by xid
         self._port_listener: Callable[[PortChange], None] = lambda change: None
-        self._on_packet: Callable[[int, bytes], None] | None = None
+        self._on_packet: dict[int, Callable[[int, bytes], None]] = {}  # by EtherType
         self._ready: asyncio.Future[None] = self._loop.create_future()
         self._end: asyncio.Future[str] = self._loop.create_future()
         self._sender = ThreadPoolExecutor(1, thread_name_prefix=f"openflow {label}")
@@ -184,8 +184,8 @@ class OpenFlowChannel(Channel):
             if (change := ports.change(message)) is not None:
                 self._port_listener(change)
         elif isinstance(message, _P.OFPPacketIn):
-            if self._on_packet is not None:
-                self._on_packet(message.match["in_port"], bytes(message.data))
+            if (listener := self._on_packet.get(int.from_bytes(message.data[12:14]))) is not None:
+                listener(message.match["in_port"], bytes(message.data))
         elif (request := self._requests.get(message.xid)) is not None and not request.future.done():
             request.parts.append(message)
             if isinstance(getattr(message, "body", None), Malformed):
@@ -299,17 +299,17 @@ class OpenFlowChannel(Channel):
                 raise self._failure(refused[0], f"{self._label}: ports cannot be set: {_error_text(refused[0])}")
         return len(wrong)
 
-    def on_packet(self, listener: Callable[[int, bytes], None]) -> None:
-        self._on_packet = listener
+    def on_packet(self, eth_type: int, listener: Callable[[int, bytes], None]) -> None:
+        self._on_packet[eth_type] = listener
 
-    async def send_packets(self, packets: Sequence[tuple[int, bytes]]) -> None:
+    async def send_packets(self, packets: Sequence[tuple[int, bytes]], *, inward: bool = False) -> None:
         self._require_master()
-        frames = _serialized([self._packet_out(port, frame) for port, frame in packets])
+        frames = _serialized([self._packet_out(port, frame, inward) for port, frame in packets])
         await self._ask([_P.OFPBarrierRequest(self._datapath)], ANSWER_SECONDS, [frames])
 
-    def _packet_out(self, port: int, frame: bytes) -> Any:
-        actions = [_P.OFPActionOutput(port, 0)]
-        return _P.OFPPacketOut(self._datapath, _O.OFP_NO_BUFFER, _O.OFPP_CONTROLLER, actions, data=frame)
+    def _packet_out(self, port: int, frame: bytes, inward: bool) -> Any:
+        source, target = (port, _O.OFPP_TABLE) if inward else (_O.OFPP_CONTROLLER, port)
+        return _P.OFPPacketOut(self._datapath, _O.OFP_NO_BUFFER, source, [_P.OFPActionOutput(target, 0)], data=frame)
 
     async def apply(self, changes: Sequence[Change]) -> None:
         self._require_master()

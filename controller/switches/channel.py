@@ -159,12 +159,15 @@ class Channel(ABC):
         """End the trial of ports that were opened again (``PortState.tried``).  Raises ChannelError."""
 
     @abstractmethod
-    def on_packet(self, listener: Callable[[int, bytes], None]) -> None:
-        """Have ``listener`` called, in the event loop, with port and frame of every packet that the switch sends us."""
+    def on_packet(self, eth_type: int, listener: Callable[[int, bytes], None]) -> None:
+        """Have ``listener`` called, in the event loop, with port and frame of every packet-in of an EtherType."""
 
     @abstractmethod
-    async def send_packets(self, packets: Sequence[tuple[int, bytes]]) -> None:
-        """Let frames leave by ports; returns when the switch has taken all of them.  Raises ChannelError."""
+    async def send_packets(self, packets: Sequence[tuple[int, bytes]], *, inward: bool = False) -> None:
+        """Let frames leave by ports; returns when the switch has taken all of them.  Raises ChannelError.
+
+        ``inward``: they pass the tables instead, as if they came in at these ports.
+        """
 
     @abstractmethod
     def close(self, reason: str) -> None:

@@ -19,7 +19,7 @@ from controller.compile.compiler import Compilation, device_faults
 from controller.entries.changes import Change
 from controller.entries.flows import TableSet
 from controller.entries.rounds import Round, rounds
-from controller.intent.fabric import Refusal
+from controller.intent.fabric import Intent, Refusal
 from controller.switches.admission import Admission, Mistaken, mistaken
 from controller.switches.channel import Channel, ChannelError, ControllerRole, FlowReading
 from controller.switches.connection import NAMED_DIFFERENCES, SwitchConnection
@@ -55,8 +55,8 @@ class Update:
         self._failed: dict[str, str] = {}
         self._made: dict[str, list[Change]] = {}
 
-    async def run(self) -> dict[str, str]:
-        """Carry it out and read back; returns what failed, by switch."""
+    async def run(self, applied: Callable[[Intent], None]) -> dict[str, str]:
+        """Carry it out, tell ``applied``, and read back; returns what failed, by switch."""
         await self._everywhere(self._connections, lambda name: self._connections[name].ensure_known())
         ready = [name for name in self._connections if name not in self._failed]
         before = {name: await self._connections[name].ensure_known() for name in ready}
@@ -66,6 +66,7 @@ class Update:
                 for name in self._made:  # nothing was read back: the next try looks first
                     self._connections[name].known = None
                 return self._failed
+        applied(self._target.intent)
         await self._everywhere(self._unfailed(ready), self._confirm)
         await self._everywhere(self._unfailed(ready), self._set_ports)
         return self._failed
@@ -112,6 +113,7 @@ class Switches:
         self._target = Rerouting(target, self.ports, self.bring_all).target
         self.admission = Admission(publish)
         self.companions: list[Companion] = []
+        self.on_applied: Callable[[Intent], None] = lambda intent: None  # after the last round of an update
         self._connections: dict[str, SwitchConnection] = {}
         self._foreign: dict[str, int] = {}  # what was last told of foreign entries, by switch
         self._arrived = asyncio.Event()  # a switch connected
@@ -430,7 +432,7 @@ class Switches:
                     connection.channel.delivery = self._target().delivery(name)
             failed |= await self._become_master(there)
             ours = {name: one for name, one in there.items() if one.is_master(self._tenure)}
-            failed |= await Update(ours, self._target()).run()
+            failed |= await Update(ours, self._target()).run(self.on_applied)
             taken = any(one.role is None for one in ours.values())
             lost = any(name in failed and self._connections.get(name) is not one for name, one in ours.items())
         return {name: reason for name, reason in failed.items() if name in wanted}, taken or lost

@@ -250,5 +250,5 @@ def _network(draw: _Draw, tier: str, number: int, ipv6: bool, vlan: bool, hosts:
     if draw.maybe(0.5):
         slots = [draw.random.choice(members) for _ in range(draw.random.choice((2, 8, 16)))] if members else []
         pins = {prefix: draw.random.choice(members) for prefix in ("172.16.0.0/16", "203.0.0.0/16") if members}
-        service = {"network": tier, "address": str(subnet[1]), "slots": slots, "pins": pins}
+        service = {"network": tier, "address": str(subnet[1]), "slots": slots, "pins": pins, "wakes": ipv6}
         draw.documents[f"service/{tier}"] = service | ({"address6": str(subnet6[1])} if ipv6 else {})

@@ -302,6 +302,8 @@ class Oracle:
         wish = self._wish(packet, sender, service.network, family, can)
         if not wish.asks:
             return Verdict("only a declared port of a service address is open")
+        if service.wakes and not service.slots and wish.opens and can.learns:
+            return Verdict("it wakes the network", to_controller=True)
         members = service.slots
         if not can.learns:
             client = IPv4Address(packet[family.source]) if family is IPV4 else None

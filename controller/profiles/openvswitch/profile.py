@@ -56,7 +56,7 @@ from controller.profiles.openvswitch.reach import (
     marks,
     reaches,
 )
-from controller.profiles.openvswitch.services import service_cookie, service_entries, settling_entries
+from controller.profiles.openvswitch.services import service_cookie, service_entries, settling_entries, wake_meters
 from controller.profiles.openvswitch.words import TABLE_NAMES, uses_of
 
 MULTICAST_BIT = 1 << 40  # lowest bit of the first byte of a MAC address
@@ -260,7 +260,8 @@ class _Nodes:
         """Return everything of one switch."""
         seen = self.fabric.seen_from(switch)
         standing = (seen.entries, self._deliveries(seen.unreachable, bool(seen.trunks)))
-        return TableSet.of(self._pins(switch), seen.groups, seen.meters, standing, self._settling)
+        meters = (*seen.meters, *wake_meters(self.intent))
+        return TableSet.of(self._pins(switch), seen.groups, meters, standing, self._settling)
 
     @cached_property
     def _places(self) -> Mapping[str, tuple[_Place, ...]]:

@@ -20,6 +20,7 @@ from controller.entries.addresses import FAMILIES, Family
 from controller.entries.flows import (
     COOKIE_OWNER_MASK,
     GENERATION_MASK,
+    OUR_TAG,
     PROTO_TCP,
     SYN_WITHOUT_ACK,
     Action,
@@ -28,10 +29,13 @@ from controller.entries.flows import (
     Kind,
     Learn,
     Match,
+    Metered,
+    MeterEntry,
     Move,
     Multipath,
     Resubmit,
     SetField,
+    ToController,
     crc_owner,
     make_cookie,
     match,
@@ -60,6 +64,9 @@ SETTLING = 1
 ALIVE, DROPPED = GENERATION_MASK + 1, 2 * (GENERATION_MASK + 1)
 #: Learned entries of one service in one switch; later connections stay at their slot only.
 LEARNED_LIMIT = 65536
+#: The meters of first packets, by the id of the network, and what each lets pass: in a second, and at once.
+WAKE_METERS = range(OUR_TAG << 12, (OUR_TAG + 1) << 12)
+WAKE_RATE, WAKE_BURST = 50, 64
 
 #: Makes a match of packets to one address, with more terms.
 Matching = Callable[..., Match]
@@ -77,6 +84,15 @@ def service_entries(intent: Intent) -> Iterator[FlowEntry]:
 def service_cookie(service: ServiceAddress, intent: Intent) -> int:
     """Return the cookie of a service's entries."""
     return make_cookie(Kind.SERVICE, crc_owner(service.key), intent.generations.get(service.key, 0))
+
+
+def wake_meters(intent: Intent) -> Iterator[MeterEntry]:
+    """Yield a meter for each network that wakes.  It stays while that is awake: no bundle could take it along."""
+    return (_wake_meter(intent.networks[one.network]) for one in intent.services.values() if one.wakes)
+
+
+def _wake_meter(network: Network) -> MeterEntry:
+    return MeterEntry(WAKE_METERS[network.number % len(WAKE_METERS)], WAKE_RATE, WAKE_BURST)
 
 
 def settling_entries(intent: Intent) -> Mapping[int, tuple[FlowEntry, ...]]:
@@ -113,14 +129,16 @@ def _of_one(service: ServiceAddress, network: Network, intent: Intent) -> Iterat
     for family, there in _addresses(service):
         enter = (SetField("reg4", network.number), Resubmit(TABLE_LEARNED), Resubmit(TABLE_REUSED), Goto(TABLE_CHOOSE))
         yield FlowEntry(TABLE_SERVICE, 100, match(**there), enter, cookie)
-        yield from _choice(service, family, partial(match, **there), cookie)
+        yield from _choice(service, network, family, partial(match, **there), cookie)
         yield from _again(service, family, partial(match, **there), members.values(), cookie)
     for slot, node in enumerate(service.slots):
         member = SetField("reg2", members[node])
         yield FlowEntry(TABLE_SLOT, 100, match(reg3=slot, reg4=network.number), (member,), cookie)
 
 
-def _choice(service: ServiceAddress, family: Family, there: Matching, cookie: int) -> Iterator[FlowEntry]:
+def _choice(
+    service: ServiceAddress, network: Network, family: Family, there: Matching, cookie: int
+) -> Iterator[FlowEntry]:
     opens: tuple[Action, ...] = ()
     opens_again: tuple[Action, ...] = ()
     unknown: tuple[Action, ...] = ()
@@ -129,6 +147,8 @@ def _choice(service: ServiceAddress, family: Family, there: Matching, cookie: in
         opens = (*choose, *_learned(service, family, cookie), Goto(TABLE_DELIVER))
         opens_again = (Move("reg2", "reg5"), *choose, SetField("reg3", 0), Resubmit(TABLE_ALIVE), Goto(TABLE_AGAIN))
         unknown = (*choose, Goto(TABLE_DELIVER))
+    elif service.wakes:
+        opens = opens_again = (Metered(_wake_meter(network).meter), ToController())
     syn = partial(there, ip_proto=PROTO_TCP, tcp_flags=SYN_WITHOUT_ACK)
     yield FlowEntry(TABLE_CHOOSE, 310, syn(reg2=0), opens, cookie)
     yield FlowEntry(TABLE_CHOOSE, 300, syn(), opens_again, cookie)

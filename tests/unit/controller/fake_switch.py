@@ -52,7 +52,8 @@ class FakeSwitch(Channel):
         self._port_listener: Callable[[PortChange], None] = lambda change: None
         self.ports_down: set[int] = set()
         self.packets: list[tuple[int, bytes]] = []
-        self.listener: Callable[[int, bytes], None] = lambda port, frame: None
+        self.listeners: dict[int, Callable[[int, bytes], None]] = {}
+        self.given_back: list[tuple[int, bytes]] = []
         self._datapath_id = datapath_id
         self._end: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
@@ -162,12 +163,12 @@ class FakeSwitch(Channel):
         for number in numbers:  # Open vSwitch does not tell who changed it
             self.ports[number] = replace(self.ports[number], tried=False)
 
-    def on_packet(self, listener: Callable[[int, bytes], None]) -> None:
-        self.listener = listener
+    def on_packet(self, eth_type: int, listener: Callable[[int, bytes], None]) -> None:
+        self.listeners[eth_type] = listener
 
-    async def send_packets(self, packets: Sequence[tuple[int, bytes]]) -> None:
+    async def send_packets(self, packets: Sequence[tuple[int, bytes]], *, inward: bool = False) -> None:
         self._check()
-        self.packets.extend(packets)
+        (self.given_back if inward else self.packets).extend(packets)
 
     def close(self, reason: str) -> None:
         if not self._end.done():
