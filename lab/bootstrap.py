@@ -39,7 +39,7 @@ def ca_directory(settings: Settings) -> Path:
 
 
 def pki_directory(settings: Settings, name: str) -> Path:
-    """cert.pem, key.pem and ca.pem of `odysseyd`, `controller`, `operator` or a switch."""
+    """cert.pem, key.pem and ca.pem of `odysseyd`, `controller`, `operator`, `prometheus` or a switch."""
     return settings.directory / "pki" / name
 
 
@@ -63,6 +63,7 @@ def prepare(settings: Settings) -> None:
         authority.issue("orchestrator", "odysseyd", pki_directory(settings, "odysseyd"))
         authority.issue("controller", "controller", pki_directory(settings, "controller"))
         authority.issue("operator", OPERATOR, pki_directory(settings, "operator"))
+        authority.issue("monitor", "prometheus", pki_directory(settings, "prometheus"))
         for switch in settings.switches:
             authority.issue("switch", switch, pki_directory(settings, switch))
         for platform, name in ((platform, name) for platform, names in SECRETS.items() for name in names):

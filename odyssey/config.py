@@ -41,6 +41,8 @@ class OrchestratorLimits:
     """How often the controllers are asked how they stand; one that comes or goes is looked at at once."""
     leader_timeout: float = 15.0
     """How long a transaction waits for a controller that leads, and a new leader may take to fill the switches."""
+    scaling_events: int = 20
+    """Scaling events a second that one publisher may send for one network."""
     events_kept: int = 100_000
     """Events that the log keeps."""
     events_max_age: float = 30 * 86400.0

@@ -13,18 +13,21 @@ from dataclasses import dataclass
 from typing import Any
 
 from odyssey.api.alarms import Alarms
+from odyssey.api.alerts import Alerts
 from odyssey.api.bus import Bus
 from odyssey.api.cabling import Cabling
 from odyssey.api.deciding import Deciding
 from odyssey.api.events import EventQueries
 from odyssey.api.fabric import Fabric
+from odyssey.api.figures import Figures
 from odyssey.api.forwarding import forwarding
 from odyssey.api.handler import Api, Joining, ServiceCalls
 from odyssey.api.images import Images as ImageQueries
 from odyssey.api.inside import Inside
 from odyssey.api.queries import Queries
-from odyssey.api.roles import roles_from_documents
+from odyssey.api.roles import AccessRole, roles_from_documents
 from odyssey.api.runs import Runs
+from odyssey.api.scaling_events import ScalingEvents
 from odyssey.api.secrets import Secrets
 from odyssey.api.volumes import Volumes
 from odyssey.config import Config
@@ -93,7 +96,7 @@ async def running(config: Config) -> AsyncIterator[Hub]:
         state = await _State.load(store)
         authority = CertificateAuthority.load(config.ca_dir) if config.ca_dir else None
         tokens = JoinTokens(TokenStore(store), config.cluster, authority.fingerprint) if authority else None
-        hub, bus, leadership, works = _assemble(config, state, tokens, epoch)
+        hub, bus, leadership, figures, alerts, works = _assemble(config, state, tokens, epoch)
         stack.push_async_callback(hub.close)
         _log.info("leading %s under epoch %d, state at index %d", config.cluster, epoch, state.view.index)
         await leadership.load()
@@ -101,7 +104,7 @@ async def running(config: Config) -> AsyncIterator[Hub]:
         for record in state.view.unfinished():
             bus.carry_out(record.id)
         contexts = await _serve(config, hub)
-        contexts += await stack.enter_async_context(serving(config))
+        contexts += await stack.enter_async_context(serving(config, figures.now, {"/alerts": alerts.post}))
         if authority and tokens and config.enrol_listen:
             context = enrol_context(config.pki_dir / "cert.pem", config.pki_dir / "key.pem")
             contexts.append(context)
@@ -137,13 +140,11 @@ class _State:
 
 def _assemble(
     config: Config, state: _State, tokens: JoinTokens | None, epoch: int
-) -> tuple[Hub, Bus, Leadership, tuple[Work, ...]]:
+) -> tuple[Hub, Bus, Leadership, Figures, Alerts, tuple[Work, ...]]:
     """Wire the parts; nothing serves yet. The last ones are what has to run all the time."""
-    try:
-        roles = roles_from_documents(config.roles)
-    except ValueError as error:
-        raise ConfigError(str(error)) from error
-    api = Api(state.view, roles)
+    roles = _roles(config)
+    scaling = ScalingEvents(state.view, roles, config.limits.scaling_events)
+    api = Api(state.view, roles, scaling)
     identity = Identity(config.cluster, "orchestrator", config.name)
     hub = Hub(identity, state.decisions, state.events, api, epoch, state.view.incarnation, config.rdmp)
     leadership = Leadership(hub, state.store, state.view, state.decisions, config.limits, epoch)
@@ -176,7 +177,15 @@ def _assemble(
         Deciding(decider, state.events),
     )  # fmt: skip
     api.open(parts, forwarding(questions), Inside(state.view, state.events, hub, roles, runs, engine.starting))
-    return hub, bus, leadership, (decider.run, leadership.run, certificates.watch, couriers.run, images.run)
+    works = (decider.run, leadership.run, certificates.watch, couriers.run, images.run)
+    return hub, bus, leadership, Figures(state.view, questions, scaling), Alerts(scaling, hub), works
+
+
+def _roles(config: Config) -> tuple[AccessRole, ...]:
+    try:
+        return roles_from_documents(config.roles)
+    except ValueError as error:
+        raise ConfigError(str(error)) from error
 
 
 def _address(listen: tuple[str, int] | None) -> str | None:

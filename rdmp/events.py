@@ -56,7 +56,10 @@ class Event:
 
 
 class EventLog(ABC):
-    """Keeps events in order.  All methods may be called concurrently from one event loop."""
+    """Keeps events in order.  All methods may be called concurrently from one event loop.
+
+    It forgets from its beginning; elsewhere only events that a later one has superseded.
+    """
 
     @abstractmethod
     async def append(self, events: Sequence[NewEvent]) -> int:
@@ -65,6 +68,10 @@ class EventLog(ABC):
     @abstractmethod
     async def read(self, from_index: int, limit: int) -> Sequence[Event]:
         """Return at most ``limit`` events with ``index >= from_index``, in order."""
+
+    @abstractmethod
+    async def read_back(self, from_index: int, limit: int) -> Sequence[Event]:
+        """Return at most ``limit`` events with ``index <= from_index``, newest first."""
 
     @abstractmethod
     async def last_index(self) -> int:
@@ -86,6 +93,9 @@ class MemoryEventLog(EventLog):
 
     async def read(self, from_index: int, limit: int) -> Sequence[Event]:
         return [event for event in self._events if event.index >= from_index][:limit]
+
+    async def read_back(self, from_index: int, limit: int) -> Sequence[Event]:
+        return [event for event in reversed(self._events) if event.index <= from_index][:limit]
 
     async def last_index(self) -> int:
         return self._last
@@ -176,7 +186,8 @@ class EventBus:
             events = await self._log.read(cursor, self._limits.event_batch)
             following = events[0].index if events else newest + 1
             if following > cursor:
-                lost(cursor, following)
+                if not await self._log.read_back(cursor, 1):  # a gap in the middle is of superseded events
+                    lost(cursor, following)
                 cursor = following
             for event in events:
                 cursor = event.index + 1

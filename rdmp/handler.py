@@ -29,7 +29,7 @@ class RpcHandler(ABC):
     def may_publish(self, peer: Identity, topic: str, data: Mapping[str, Any]) -> bool:
         """Tell whether ``peer`` may publish this (topics of the hub itself, tx, peer and hub, nobody may).
 
-        May raise RpcError ``forbidden`` with a reason instead.
+        May raise RpcError instead, to refuse with a code and a reason.
         """
         return peer.role in JOINING_ROLES
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from rdmp.decisionlog import DecisionLog
-from rdmp.events import Event, EventBus, EventLog
+from rdmp.events import ORCHESTRATOR, Event, EventBus, EventLog
 from rdmp.handler import RpcHandler
 from rdmp.limits import Limits
 from rdmp.listener import Listener, listen_loopback, listen_tcp, listen_unix
@@ -232,9 +232,9 @@ class Hub(SessionOwner):
             raise PeerAbsent("peer_absent", f"{peer} is not connected")
         return session.stream(method, params)
 
-    async def publish(self, topic: str, data: Json) -> int:
+    async def publish(self, topic: str, data: Json, publisher: str = ORCHESTRATOR) -> int:
         """Append an event and send it to its subscribers; returns its index."""
-        return await self._bus.publish(topic, data)
+        return await self._bus.publish(topic, data, publisher)
 
     def announce(self, topic: str, data: Json) -> None:
         """Append an event without waiting for it; dropped, counted and logged when too many wait."""

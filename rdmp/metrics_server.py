@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Serves metrics over HTTP: plain on the loopback, with mutual TLS everywhere else.
+"""Serves metrics, and takes webhooks, over HTTP: plain on the loopback, with mutual TLS everywhere else.
 
 prometheus_client's own server shakes hands in the thread that accepts, so one silent client would stop it, and takes
 every certificate of the CA.
@@ -11,29 +11,38 @@ import asyncio
 import contextlib
 import ipaddress
 import itertools
+import json
 import logging
 import resource
 import ssl
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
+from http import HTTPStatus
 from pathlib import Path
-from typing import Any
-from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
+from typing import Any, TypeVar
+from urllib.parse import parse_qsl
 
-from prometheus_client import CollectorRegistry, Metric, make_wsgi_app
+from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, Metric, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from rdmp.enrolment import pki_files
+from rdmp.frames import FrameError, parse
 from rdmp.guard import GuardedHandler, GuardedServer
 from rdmp.settings import ConfigError, Settings
+from rdmp.tls import Identity, how_to_get
 
 _log = logging.getLogger(__name__)
 Ask = Callable[[], Coroutine[Any, Any, Iterable[Metric]]]
+Json = Mapping[str, Any]
+Post = Callable[[Identity, Mapping[str, str], Json], Coroutine[Any, Any, tuple[HTTPStatus, Json]]]
+"""Takes who posts, the query and the body; it looks after permissions itself."""
+T = TypeVar("T")
 
-READERS = frozenset({"operator", "publisher"})
-"""Certificate roles that may read metrics."""
+READERS = frozenset({"operator", "monitor"})
+"""Certificate roles that may read metrics. Not a publisher: one that is limited to a network would learn of all."""
+MAX_BODY_BYTES = 1024 * 1024
 REQUEST_SECONDS = 10.0  # for a client to send its request and take the answer
 COLLECT_SECONDS = 30.0  # for the program to find out what it tells
 STOP_SECONDS = 0.1  # until the server notices that it shall end
@@ -45,7 +54,9 @@ class MetricsError(ConfigError):
 
 
 @contextlib.asynccontextmanager
-async def serving(config: Settings, ask: Ask | None = None) -> AsyncIterator[list[ssl.SSLContext]]:
+async def serving(
+    config: Settings, ask: Ask | None = None, posts: Mapping[str, Post] | None = None
+) -> AsyncIterator[list[ssl.SSLContext]]:
     """Serve what every daemon tells of itself, and what ``ask`` gives, if the settings have ``metrics_listen``.
 
     Yields the contexts that show our certificate.  Raises MetricsError, IdentityError, OSError.
@@ -67,7 +78,7 @@ async def serving(config: Settings, ask: Ask | None = None) -> AsyncIterator[lis
         return itertools.chain(own(), await ask() if ask is not None else ())
 
     context = files.server_context()
-    server = MetricsServer(everything, files.identity().cluster, context)
+    server = MetricsServer(everything, files.identity().cluster, context, posts)
     port = server.start(*config.metrics_listen)
     _log.info("metrics on %s:%d", config.metrics_listen[0], port)
     try:
@@ -89,12 +100,16 @@ class MetricsServer(Collector):
 
     _loop: asyncio.AbstractEventLoop
 
-    def __init__(self, ask: Ask, cluster: str, context: ssl.SSLContext) -> None:
+    def __init__(
+        self, ask: Ask, cluster: str, context: ssl.SSLContext, posts: Mapping[str, Post] | None = None
+    ) -> None:
         """``ask`` gives the metrics of the moment; what it returns is gone through in the thread of a request.
 
         ``context`` is used for every address but a loopback; peers need a certificate of ``cluster``.
+        ``posts`` take what is posted, by path.
         """
         self._ask = ask
+        self._posts = posts or {}
         self._cluster = cluster
         self._context = context
         self._server: _Server | None = None
@@ -106,15 +121,13 @@ class MetricsServer(Collector):
         except ValueError:
             raise MetricsError(f"metrics_listen: {host!r} must be an IP address") from None
         self._loop = asyncio.get_running_loop()
-        registry = CollectorRegistry()
-        registry.register(self)
         try:
             self._server = _Server((host, port), _Handler)
         except OSError as error:
             raise OSError(f"metrics_listen: cannot listen on {host}:{port}: {error.strerror}") from error
-        self._server.set_app(make_wsgi_app(registry))
+        self._server.owner = self
         if not address.is_loopback:
-            self._server.secure(self._context, self._cluster, READERS)
+            self._server.secure(self._context, self._cluster, READERS | {"publisher"})
         threading.Thread(target=self._server.serve_forever, args=(STOP_SECONDS,), name="metrics", daemon=True).start()
         return int(self._server.server_address[1])
 
@@ -126,19 +139,74 @@ class MetricsServer(Collector):
 
     def collect(self) -> Iterable[Metric]:
         """Called in a thread of a request."""
-        return asyncio.run_coroutine_threadsafe(self._ask(), self._loop).result(COLLECT_SECONDS)
+        return self._in_loop(self._ask())
+
+    def post(self, path: str, peer: Identity, query: Mapping[str, str], body: Json) -> tuple[HTTPStatus, Json]:
+        """Called in a thread of a request."""
+        if path not in self._posts:
+            return HTTPStatus.NOT_FOUND, {"error": f"nothing can be posted to {path}"}
+        return self._in_loop(self._posts[path](peer, query, body))
+
+    def _in_loop(self, work: Coroutine[Any, Any, T]) -> T:
+        future = asyncio.run_coroutine_threadsafe(work, self._loop)
+        try:
+            return future.result(COLLECT_SECONDS)
+        finally:
+            future.cancel()
 
 
-class _Handler(GuardedHandler, WSGIRequestHandler):
+class _Handler(GuardedHandler):
     timeout = REQUEST_SECONDS
+    server: _Server
+
+    def do_GET(self) -> None:
+        """Tell the metrics."""
+        if self.peer is not None and self.peer.role not in READERS:
+            text = f"{self.peer} may not read metrics; {how_to_get('monitor')} that may"
+            self._answer(HTTPStatus.FORBIDDEN, {"error": text})
+            return
+        try:
+            told = generate_latest(self.server.owner)
+        except Exception as error:
+            _log.exception("the metrics could not be collected")
+            self._answer(HTTPStatus.INTERNAL_SERVER_ERROR, {"error": repr(error)})
+        else:
+            self._send(HTTPStatus.OK, CONTENT_TYPE_PLAIN_0_0_4, told)
+
+    def do_POST(self) -> None:
+        """Hand a JSON object to whoever takes it at this path."""
+        self._answer(*self._posted())
+
+    def _posted(self) -> tuple[HTTPStatus, Json]:
+        length = self.headers.get("Content-Length", "")
+        if not length.isdecimal():
+            return HTTPStatus.LENGTH_REQUIRED, {"error": "Content-Length is missing"}
+        if float(length) > MAX_BODY_BYTES:
+            return HTTPStatus.REQUEST_ENTITY_TOO_LARGE, {"error": f"the limit is {MAX_BODY_BYTES} bytes"}
+        sent = self.rfile.read(int(length))  # first: closing with unread bytes resets, and the answer would be lost
+        if self.peer is None:
+            text = "a POST needs a certificate, and a loopback has no TLS; set metrics_listen to another address"
+            return HTTPStatus.FORBIDDEN, {"error": text}
+        try:
+            body = parse(sent)
+        except FrameError as error:
+            return HTTPStatus.BAD_REQUEST, {"error": str(error)}
+        path, _, query = self.path.partition("?")
+        return self.server.owner.post(path, self.peer, dict(parse_qsl(query)), body)
+
+    def _answer(self, status: HTTPStatus, document: Json) -> None:
+        self._send(status, "application/json", json.dumps(document).encode() + b"\n")
+
+    def _send(self, status: HTTPStatus, kind: str, body: bytes) -> None:
+        self.send_response(status)
+        self.send_header("Content-Type", kind)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
 
 
-class _Server(GuardedServer, WSGIServer):
+class _Server(GuardedServer):
     called = "metrics"
-    most = MAX_REQUESTS
+    most = request_queue_size = MAX_REQUESTS
     seconds = REQUEST_SECONDS
-
-    def server_bind(self) -> None:
-        """Tell the application where it is."""
-        super().server_bind()
-        self.setup_environ()
+    owner: MetricsServer

@@ -29,6 +29,7 @@ ROLES: Mapping[str, Role] = {
     "netconf": Role(participates=True, named="one"),
     "operator": Role(),
     "publisher": Role(),
+    "monitor": Role(joins=False),  # reads metrics, and nothing else
     "switch": Role(joins=False),
 }
 JOINING_ROLES = tuple(name for name, role in ROLES.items() if role.joins)

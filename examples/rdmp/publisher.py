@@ -13,7 +13,7 @@ from rdmp.tls import TlsFiles
 async def main(endpoint: Endpoint, pki: Path, count: int) -> None:
     async with Publisher(endpoint, TlsFiles(pki / "cert.pem", pki / "key.pem", pki / "ca.pem")) as publisher:
         for number in range(count):
-            print(await publisher.publish("scaling.load", {"network": "shop/app", "percent": number}))
+            print(await publisher.publish("scaling.shop.app", {"metrics": {"orders_waiting": number}, "seconds": 30}))
 
 
 asyncio.run(main(Endpoint.parse(sys.argv[1]), Path(sys.argv[2]), int(sys.argv[3])))

@@ -13,10 +13,10 @@ from rdmp.tls import TlsFiles
 async def main(endpoint: Endpoint, pki: Path, place: Path, count: int) -> None:
     files = TlsFiles(pki / "cert.pem", pki / "key.pem", pki / "ca.pem")
     start = int(place.read_text()) if place.exists() else 1
-    async with Subscriber(endpoint, ["scaling.*"], files, from_index=start, on_lost=print) as events:
+    async with Subscriber(endpoint, ["scaling.>"], files, from_index=start, on_lost=print) as events:
         for _ in range(count):
             event = await anext(events)
-            print(event.index, event.topic, event.data["percent"], flush=True)
+            print(event.index, event.topic, event.data.get("metrics"), flush=True)
             place.write_text(str(events.next_index))  # after the work: at least once
 
 

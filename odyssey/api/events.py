@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator
 from datetime import datetime
 from typing import Any
@@ -47,16 +48,14 @@ class EventQueries:
         return _range(found, newest)
 
 
-async def backwards(log: EventLog, start: int, end: int) -> AsyncIterator[Event]:
-    """The events that are kept with indexes from `end` down to `start`."""
-    while end >= start:
-        begin = max(start, end - _BATCH + 1)
-        batch = [event for event in await log.read(begin, end - begin + 1) if event.index <= end]
-        if not batch:  # forgotten
-            return
-        for event in reversed(batch):
+async def backwards(log: EventLog, start: int, end: int, most: float = math.inf) -> AsyncIterator[Event]:
+    """The events that are kept with indexes from `end` down to `start`; no more are read after `most`."""
+    while most > 0 and (batch := await log.read_back(end, _BATCH)):
+        for event in batch:
+            if event.index < start:
+                return
             yield event
-        end = begin - 1
+        end, most = batch[-1].index - 1, most - len(batch)
 
 
 async def farewell(log: EventLog, node: str, *, before: bool = False) -> Event | None:
@@ -66,7 +65,7 @@ async def farewell(log: EventLog, node: str, *, before: bool = False) -> Event |
     """
     retired = None
     newest = await log.last_index()
-    async for event in backwards(log, max(1, newest - _SEARCHED), newest):
+    async for event in backwards(log, 1, newest, _SEARCHED):
         if event.data.get("node") != node:
             continue
         if event.topic in ("node.withdrawn", "node.fenced", "task.done", "task.failed"):

@@ -12,6 +12,7 @@ from odyssey.api.inside import Inside
 from odyssey.api.method import Answer, Asked, Method, Params, Progress, Rpc, answers, methods_of
 from odyssey.api.publishing import misuse
 from odyssey.api.roles import AccessRole, Forbidden, Permission, authorise, permits
+from odyssey.api.scaling_events import PREFIX, ScalingEvents, check_topic
 from odyssey.orchestrator.engine import Engine
 from odyssey.security.tokens import DEFAULT_LIFETIME, JoinTokens, TokenRefused
 from odyssey.state.store import StoreError
@@ -45,7 +46,6 @@ class ServiceCalls:
             return await self._engine.submit(params, f"{peer.role}/{peer.name}", asked.progress, may_hear_of)
         except StoreError as error:
             raise RpcError("store_failed", f"{error}; then repeat the call with the same id") from error
-
 
     def authorise(self, peer: Identity, permission: Permission) -> None:
         """Raise Forbidden unless `peer` has the permission."""
@@ -102,7 +102,8 @@ class Api(RpcHandler):
     serves nobody before that.
     """
 
-    def __init__(self, view: StateView, roles: tuple[AccessRole, ...]) -> None:
+    def __init__(self, view: StateView, roles: tuple[AccessRole, ...], scaling: ScalingEvents) -> None:
+        self._scaling = scaling
         self._view = view
         self._roles = roles
         self._methods: dict[str, tuple[Rpc, Method]] = {}
@@ -115,6 +116,10 @@ class Api(RpcHandler):
             self._methods |= {rpc.name: (rpc, method) for rpc, method in methods.items()}
 
     def may_publish(self, peer: Identity, topic: str, data: Mapping[str, Any]) -> bool:
+        check_topic(topic)
+        if topic.startswith(PREFIX):
+            self._scaling.check(peer, topic, data)
+            return True
         if reason := misuse(peer, topic, data, lambda node: self._node(node).get("host")):
             _log.warning("an event was refused: %s", reason)
             raise RpcError("forbidden", reason)

@@ -83,6 +83,8 @@ class AccessRole:
         for pattern in subjects:
             if "/" not in pattern:
                 raise ValueError(f"role {name}: subject {pattern!r} must look like operator/alice or operator/*")
+            if not fnmatch.filter(ROLES, pattern.partition("/")[0]):
+                raise ValueError(f"role {name}: subject {pattern!r} must begin with one of {', '.join(ROLES)}")
         allow = document.get("allow")
         if not isinstance(allow, list) or not all(isinstance(entry, Mapping) for entry in allow):
             raise ValueError(f"role {name}: allow must be a list of objects")
@@ -136,10 +138,16 @@ def permits(subject: Subject, permission: Permission, roles: Iterable[AccessRole
 
 
 def roles_from_documents(documents: Mapping[str, Mapping[str, Any]]) -> tuple[AccessRole, ...]:
-    """The default roles with those of `documents` (name -> document) added or in their place. Raises ValueError."""
-    merged = {role.name: role for role in DEFAULT_ROLES}
-    merged.update({name: AccessRole.from_document(name, document) for name, document in sorted(documents.items())})
-    return tuple(merged.values())
+    """The default roles with those of `documents` (name -> document) added or in their place. Raises ValueError.
+
+    Once a document names any publisher, the default for publishers ends. Roles only add, so a limit beside that default
+    would be void; and if it ended only for those who are named, a misspelt name would be free.
+    """
+    defaults = {role.name: role for role in DEFAULT_ROLES}
+    own = {name: AccessRole.from_document(name, document) for name, document in sorted(documents.items())}
+    if _matches((subject.partition("/")[0] for role in own.values() for subject in role.subjects), "publisher"):
+        del defaults["publisher"]
+    return tuple((defaults | own).values())
 
 
 def _allowance(role: str, entry: Mapping[str, Any]) -> Allowance:

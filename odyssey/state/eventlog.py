@@ -22,5 +22,8 @@ class StoreEventLog(EventLog):
     async def read(self, from_index: int, limit: int) -> Sequence[Event]:
         return await self._store.read(from_index - 1, limit)
 
+    async def read_back(self, from_index: int, limit: int) -> Sequence[Event]:
+        return await self._store.read_back(from_index + 1, limit)
+
     async def last_index(self) -> int:
         return await self._store.last_event()

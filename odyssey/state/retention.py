@@ -13,6 +13,8 @@ from rdmp.moment import rfc3339
 _log = logging.getLogger(__name__)
 INTERVAL = 60.0
 """Seconds between two looks at the event log."""
+SUPERSEDED_KEPT = 1000
+"""Scaling events that are kept although newer ones have replaced them; at most a tenth of the log."""
 _BATCH = 5000
 
 
@@ -28,6 +30,8 @@ class Retention:
     async def trim(self) -> int:
         """Forget what is beyond the limits now; returns how many events that were."""
         before = rfc3339(max(0.0, time.time() - self._max_age))
+        # First, so that those who publish all day do not push the cluster's own history out.
+        await self._store.compact(min(SUPERSEDED_KEPT, self._kept // 10))
         forgotten = 0
         while (count := await self._store.trim(self._kept, before, limit=_BATCH)) > 0:
             forgotten += count

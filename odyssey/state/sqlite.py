@@ -33,7 +33,17 @@ CREATE TABLE IF NOT EXISTS document (
     key TEXT PRIMARY KEY, revision INTEGER NOT NULL, value TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS event (
     idx INTEGER PRIMARY KEY AUTOINCREMENT, time TEXT NOT NULL, topic TEXT NOT NULL, data TEXT NOT NULL, publisher TEXT);
+CREATE INDEX IF NOT EXISTS scaling_event ON event (idx) WHERE topic GLOB 'scaling.*';
 """
+_COMPACT = """
+DELETE FROM event WHERE idx IN (
+    SELECT idx FROM event WHERE topic GLOB 'scaling.*' AND idx NOT IN (
+        SELECT MAX(idx) FROM event WHERE topic GLOB 'scaling.*' GROUP BY topic, publisher,
+            (SELECT group_concat(key) FROM (SELECT key FROM json_each(data, '$.metrics') ORDER BY key)))
+    ORDER BY idx DESC LIMIT -1 OFFSET ?)
+"""
+_FORWARDS = "SELECT idx, time, topic, data, publisher FROM event WHERE idx > ? ORDER BY idx LIMIT ?"
+_BACKWARDS = "SELECT idx, time, topic, data, publisher FROM event WHERE idx < ? ORDER BY idx DESC LIMIT ?"
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
 
 
@@ -97,7 +107,13 @@ class SqliteStore(Store):
         return await self._run(lambda connection: _commit(connection, guard, then), durable=durable)
 
     async def read(self, after: int, limit: int) -> Sequence[Event]:
-        return await self._run(lambda connection: _read(connection, after, limit), durable=False)
+        return await self._run(lambda connection: _read(connection, _FORWARDS, after, limit), durable=False)
+
+    async def read_back(self, before: int, limit: int) -> Sequence[Event]:
+        return await self._run(lambda connection: _read(connection, _BACKWARDS, before, limit), durable=False)
+
+    async def compact(self, kept: int) -> int:
+        return await self._run(lambda connection: connection.execute(_COMPACT, (kept,)).rowcount, durable=False)
 
     async def last_event(self) -> int:
         return await self._run(_last_event, durable=False)
@@ -189,13 +205,12 @@ def _append(connection: sqlite3.Connection, event: NewEvent) -> int:
 
 
 def _trim(connection: sqlite3.Connection, kept: int, before: str, limit: int) -> int:
-    first, last = connection.execute("SELECT MIN(idx), MAX(idx) FROM event").fetchone()
-    if first is None:
-        return 0
-    # Only a beginning is cut off, so that what is kept has no holes, whatever the clock did.
+    beyond = connection.execute("SELECT idx FROM event ORDER BY idx DESC LIMIT 1 OFFSET ?", (kept,)).fetchone()
+    # Only a beginning is cut off, whatever the clock did.
     (young,) = connection.execute("SELECT MIN(idx) FROM event WHERE time >= ?", (before,)).fetchone()
-    end = max(last - kept + 1, young if young is not None else last + 1)
-    return connection.execute("DELETE FROM event WHERE idx < ?", (min(end, first + limit),)).rowcount
+    end = max(beyond[0] + 1 if beyond else 0, young if young is not None else _last_event(connection) + 1)
+    query = "DELETE FROM event WHERE idx IN (SELECT idx FROM event WHERE idx < ? ORDER BY idx LIMIT ?)"
+    return connection.execute(query, (end, limit)).rowcount
 
 
 def _last_event(connection: sqlite3.Connection) -> int:
@@ -203,8 +218,6 @@ def _last_event(connection: sqlite3.Connection) -> int:
     return int(row[0]) if row else 0
 
 
-def _read(connection: sqlite3.Connection, after: int, limit: int) -> list[Event]:
-    rows = connection.execute(
-        "SELECT idx, time, topic, data, publisher FROM event WHERE idx > ? ORDER BY idx LIMIT ?", (after, limit)
-    )
+def _read(connection: sqlite3.Connection, query: str, start: int, limit: int) -> list[Event]:
+    rows = connection.execute(query, (start, limit))
     return [Event(index, time, topic, json.loads(data), who) for index, time, topic, data, who in rows]

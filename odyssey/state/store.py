@@ -109,6 +109,17 @@ class Store(ABC):
         """Events with an index above `after`, in order, at most `limit`."""
 
     @abstractmethod
+    async def read_back(self, before: int, limit: int) -> Sequence[Event]:
+        """Events with an index below `before`, newest first, at most `limit`."""
+
+    @abstractmethod
+    async def compact(self, kept: int) -> int:
+        """Forget superseded scaling events, except for the newest `kept` of them; returns how many were forgotten.
+
+        One is superseded by a later one of the same topic and publisher with the same metrics, or with none either.
+        """
+
+    @abstractmethod
     async def last_event(self) -> int:
         """The index of the newest event, 0 if there never was one."""
 

@@ -251,8 +251,8 @@ def events_match_by_topic_and_come_in_order(target: Target) -> None:
     """`*` is one level, a last `>` one or more; events come in order, with index and time."""
     reader, writer = target.connect(), target.connect()
     mark = "c" + uuid.uuid4().hex[:8]
-    subscribe(reader, "s", f"scaling.{mark}.*", f"scaling.{mark}.deep.>")
-    topics = [f"scaling.{mark}", f"scaling.{mark}.a", f"scaling.{mark}.a.b", f"scaling.{mark}.deep.a.b"]
+    subscribe(reader, "s", f"conformance.{mark}.*", f"conformance.{mark}.deep.>")
+    topics = [f"conformance.{mark}", f"conformance.{mark}.a", f"conformance.{mark}.a.b", f"conformance.{mark}.deep.a.b"]
     indexes = [publish(writer, topic, {"n": n}) for n, topic in enumerate(topics)]
     for place in (1, 3):
         found = event(reader, "s")
@@ -264,7 +264,7 @@ def events_match_by_topic_and_come_in_order(target: Target) -> None:
 def a_subscription_resumes_from_an_index(target: Target) -> None:
     """`from` gives what is kept from that index on, before what is new; what was not acknowledged comes again."""
     writer = target.connect()
-    topic = f"scaling.r{uuid.uuid4().hex[:8]}"
+    topic = f"conformance.r{uuid.uuid4().hex[:8]}"
     indexes = [publish(writer, topic, {"n": n}) for n in range(20)]
     first = target.connect()
     subscribe(first, "s", topic, **{"from": indexes[5]})
@@ -280,7 +280,7 @@ def a_subscription_resumes_from_an_index(target: Target) -> None:
 def an_unsubscribed_topic_is_silent(target: Target) -> None:
     """After `unsubscribe` no event comes."""
     wire = target.connect()
-    topic = f"scaling.u{uuid.uuid4().hex[:8]}"
+    topic = f"conformance.u{uuid.uuid4().hex[:8]}"
     subscribe(wire, "s", topic)
     wire.send({"type": "unsubscribe", "sub": "s"})
     publish(wire, topic, {})
@@ -291,7 +291,7 @@ def an_unsubscribed_topic_is_silent(target: Target) -> None:
 def an_id_in_use_and_too_many_subscriptions_are_refused(target: Target) -> None:
     """A second subscription of one id is `duplicate_id`; without end they are `too_many_subscriptions`."""
     wire = target.connect()
-    message = {"type": "subscribe", "id": "s", "topics": ["scaling.never"]}
+    message = {"type": "subscribe", "id": "s", "topics": ["conformance.never"]}
     wire.ask(message)
     same(wire.failed(message), "duplicate_id")
     for number in range(10_000):

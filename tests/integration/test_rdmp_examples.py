@@ -84,7 +84,7 @@ async def test_the_examples_do_what_they_say(folders: Path) -> None:
         assert refused == "fourth aborted h1 voted no: the balance is only 10"
         indexes = await run("publisher.py", endpoint, pki("meter"), "4")
         place = str(folders / "place")
-        lines = [f"{index} scaling.load {number}" for number, index in enumerate(indexes)]
+        lines = [f"{index} scaling.shop.app {{'orders_waiting': {number}}}" for number, index in enumerate(indexes)]
         assert await run("subscriber.py", endpoint, pki("alice"), place, "3") == lines[:3]
         assert await run("subscriber.py", endpoint, pki("alice"), place, "1") == lines[3:]
 

@@ -16,6 +16,7 @@ from odyssey.cli.completion import known_names
 from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.table import Column
 from odyssey.cli.text import cell, seconds, since
+from rdmp.frames import FrameError, encode
 
 _PEERS = (
     Column("PEER", "name"), Column("ROLE", "role"), Column("SINCE", "since", spare=1),
@@ -98,6 +99,9 @@ def _document(app: App, text: str | bytes) -> Mapping[str, Any]:
     app.documents = True
     try:
         value = json.loads(text)
+        encode({"data": value}, sys.maxsize)  # Python reads more than JSON has: NaN, Infinity
+    except FrameError as error:
+        raise Failure(f"$.data: {error}", Exit.REFUSED) from error
     except ValueError as error:
         raise Failure(f"the data of an event must be a JSON object: {error}", Exit.USAGE) from error
     if not isinstance(value, dict):

@@ -78,7 +78,6 @@ def test_a_role_document_limits_services_platforms_and_networks() -> None:
     grafana = Who("publisher", "grafana")
     authorise(grafana, Permission("addNode", "shop", "app"), roles)
     authorise(grafana, Permission("removeNode", "shop", "web-2"), roles)
-    authorise(grafana, Permission("publish:scaling.cpu"), roles)
     for permission in (
         Permission("addNode", "shop", "db"),
         Permission("addNode", "other", "app"),
@@ -152,3 +151,15 @@ def test_reading_is_everything_that_only_looks_and_no_probe() -> None:
                     "netconf.restore", "netconf.mend"):  # fmt: skip
         with pytest.raises(Forbidden):
             authorise(grafana, Permission(service), roles)
+
+
+@pytest.mark.parametrize("subject", ["publisher/meter", "publisher/metre", "*/meter"])
+def test_a_limit_for_a_publisher_ends_the_default_even_if_its_name_is_misspelt(subject: str) -> None:
+    roles = roles_from_documents({"app": {"subjects": [subject], "allow": [{"services": ["publish:scaling.a.b"]}]}})
+    with pytest.raises(Forbidden):
+        authorise(Who("publisher", "meter"), Permission("publish:scaling.a.c", "a", "c"), roles)
+
+
+def test_a_subject_that_nobody_can_be_is_refused() -> None:
+    with pytest.raises(ValueError, match="must begin with one of"):
+        roles_from_documents({"app": {"subjects": ["publishers/meter"], "allow": []}})

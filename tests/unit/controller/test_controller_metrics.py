@@ -115,7 +115,7 @@ async def test_other_addresses_want_a_certificate_of_somebody_who_may_read(
 ) -> None:
     port = server.start("0.0.0.0", 0)
     url = f"https://127.0.0.1:{port}/metrics"
-    reader = files(authority, "publisher", "prometheus", tmp_path / "reader").client_context()
+    reader = files(authority, "monitor", "prometheus", tmp_path / "reader").client_context()
     assert "odyssey_switch_connected" in await get(url, reader)
     with pytest.raises((urllib.error.URLError, OSError)):
         await get(f"http://127.0.0.1:{port}/metrics")
@@ -127,7 +127,7 @@ async def test_other_addresses_want_a_certificate_of_somebody_who_may_read(
     with pytest.raises((urllib.error.URLError, OSError)):
         await get(url, nobody)
     monkeypatch.setattr("odyssey.security.ca.LEAF_LIFETIME", timedelta(minutes=-1))
-    ended = files(authority, "publisher", "prometheus", tmp_path / "ended").client_context()
+    ended = files(authority, "monitor", "prometheus", tmp_path / "ended").client_context()
     with pytest.raises((urllib.error.URLError, OSError)):
         await get(url, ended)
 

@@ -15,7 +15,10 @@ import schemas
 from tests.unit.planning.worlds import ROOT, Json, inventory, network, opening, platform, shop
 
 METHODS = tuple(name for name in schemas.names() if name.endswith("-methods"))
-OURS = ("platform", "inventory", "service-call", "event", "netconf-operation", "agent-answers", *METHODS)
+OURS = (
+    "platform", "inventory", "service-call", "event", "netconf-operation", "agent-answers", *METHODS,
+    "scaling-event",
+)  # fmt: skip
 
 OPEN = {"event": ("#/$defs/",), "controller-methods": ("#/$defs/nic", "#/$defs/lldp"), "agent-answers": ("#",)}
 """What programs tell each other of what they saw: it may grow."""
@@ -83,7 +86,7 @@ def test_every_example_fits(name: str) -> None:
         assert schemas.validate(name, example) == ()
     for path, node in subschemas(document):
         # A query keeps the part apart from the whole, and relative references where they were.
-        part = {**node, "$id": document["$id"] + "?part", "$defs": document["$defs"]}
+        part = {**node, "$id": document["$id"] + "?part", "$defs": document.get("$defs", {})}
         validator = jsonschema_rs.Draft202012Validator(part, formats=FORMATS, retriever=retrieve)
         for example in node.get("examples", []):
             assert validator.is_valid(example), f"{name}{path}: {example}"

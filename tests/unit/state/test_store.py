@@ -10,11 +10,14 @@ from pathlib import Path
 
 import pytest
 
+from odyssey.api.events import backwards
 from odyssey.state import retention
+from odyssey.state.eventlog import StoreEventLog
 from odyssey.state.retention import Retention
 from odyssey.state.sqlite import SqliteStore
 from odyssey.state.store import Conflict, LeaseHeldError, Set, Store, StoreError, StoreUnusableError
-from rdmp.events import NewEvent
+from rdmp.events import EventBus, NewEvent
+from rdmp.limits import Limits
 
 
 @pytest.fixture
@@ -203,3 +206,19 @@ async def test_retention_forgets_in_batches_what_is_too_old_or_too_much(
     assert await Retention(store, 15, 86400.0).trim() == 10
     assert await Retention(store, 4, 86400.0).trim() == 6
     assert [event.index for event in await store.read(0, 100)] == [17, 18, 19, 20]
+
+
+async def test_scaling_events_push_out_neither_history_nor_what_still_counts(store: Store) -> None:
+    def scaling(topic: str = "scaling.a.b", publisher: str = "publisher/p", **data: object) -> NewEvent:
+        return NewEvent(topic, data, "2999-01-01T00:00:00Z", publisher)
+
+    lasting = [
+        scaling("node.died"), scaling("node.died"), scaling(atLeast=3), scaling(metrics={"y": 1}),
+        scaling("scaling.a.c", metrics={"x": 1}), scaling(publisher="publisher/q", metrics={"x": 1}),
+    ]  # fmt: skip
+    await store.commit(None, [*lasting, *(scaling(metrics={"x": number}) for number in range(1994))])
+    assert await Retention(store, 10, 86400.0).trim() == 0
+    log = StoreEventLog(store)
+    assert [event.index async for event in backwards(log, 1, 2000)] == [2000, 1999, 6, 5, 4, 3, 2, 1]
+    following = EventBus(log, Limits(), lambda: 0).follow([">"], 7, 2000, lambda *_: pytest.fail("nothing is lost"))
+    assert (await anext(following)).index == 1999

@@ -1,0 +1,81 @@
+# Alert rules for an Odyssey cluster. See docs/monitoring.md.
+groups:
+  - name: odyssey
+    rules:
+      - alert: OdysseyNetworkAtMaximum
+        expr: odyssey_network_nodes_wanted > odyssey_network_nodes_max
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.platform }}/{{ $labels.network }} wants more nodes than its maximum"
+          description: "See: odysseyctl explain {{ $labels.platform }}/{{ $labels.network }}"
+      - alert: OdysseyNetworkLimited
+        expr: odyssey_network_limited == 1 unless odyssey_network_nodes_wanted > odyssey_network_nodes_max
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.platform }}/{{ $labels.network }} cannot grow: hosts are full, or a dependency is at its maximum"
+          description: "See: odysseyctl explain {{ $labels.platform }}/{{ $labels.network }}"
+      - alert: OdysseyScalingBlind
+        expr: odyssey_network_metrics_age_seconds > 10
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "metrics of {{ $labels.platform }}/{{ $labels.network }} are missing, so it is not scaled down"
+          description: "See: odysseyctl explain {{ $labels.platform }}/{{ $labels.network }}"
+      - alert: OdysseyNoStandby
+        expr: odyssey_network_nodes{phase="standby"} < ignoring (phase) odyssey_network_standby_wanted
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "standby nodes of {{ $labels.platform }}/{{ $labels.network }} are missing, so it grows slowly"
+          description: "See: odysseyctl status"
+      - alert: OdysseyScalingSlow
+        expr: histogram_quantile(0.99, sum by (le) (rate(odyssey_scaling_admission_seconds_bucket[5m]))) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "standby nodes take longer than 250 ms to be admitted"
+          description: "See: odysseyctl bus trace ID"
+      - alert: OdysseyEventsRefused
+        expr: rate(odyssey_scaling_events_total{result!="accepted"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "scaling events keep being refused as {{ $labels.result }}"
+          description: "See: the publisher's log"
+      - alert: OdysseyDaemonDown
+        expr: up{job="odyssey"} == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.daemon }} at {{ $labels.instance }} does not answer"
+          description: "See: the daemon's log"
+      - alert: OdysseyParticipantAway
+        expr: odyssey_participant_connected == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.participant }} is not connected to odysseyd"
+          description: "See: odysseyctl status"
+      - alert: OdysseySwitchAway
+        expr: max by (switch) (odyssey_switch_connected) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.switch }} is connected to no controller"
+          description: "See: odysseyctl fabric show"
+      - alert: OdysseyTransactionInDoubt
+        expr: odyssey_transaction_in_doubt_seconds > 60
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "a decided transaction is not carried out everywhere"
+          description: "See: odysseyctl bus tx"
+      - alert: OdysseyCertificateEnds
+        expr: odyssey_certificate_end_time_seconds - time() < 14 * 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the certificate of {{ $labels.role }}/{{ $labels.name }} ends within 14 days"
+          description: "See: odysseyctl status"

@@ -1,0 +1,74 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What odysseyd tells Prometheus. All of it is in memory: a scrape asks nobody."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+
+from odyssey.api.scaling_events import ScalingEvents
+from odyssey.model.snapshot import Snapshot
+from odyssey.model.state import ADMITTED, DRAINING, STANDBY
+from odyssey.orchestrator.questions import Questions
+from odyssey.planning.participants import expected
+from odyssey.state.view import StateView
+
+_NETWORK = ("platform", "network")
+
+
+class Figures:
+    """The metric families of docs/monitoring.md."""
+
+    def __init__(self, view: StateView, questions: Questions, events: ScalingEvents) -> None:
+        self._view = view
+        self._questions = questions
+        self._events = events
+
+    async def now(self) -> Iterable[Metric]:
+        """All of them. Those of the snapshot, which is immutable, are made later, outside the event loop."""
+        state = self._view.state()
+        moving = [*self._transactions(), *self._scaling()]
+        return itertools.chain(_networks(state), _participants(state, frozenset(self._questions.present())), moving)
+
+    def _scaling(self) -> Iterator[Metric]:
+        yield _family("scaling_events_total", "Scaling events by their result.", ("result",), self._events.results)
+
+    def _transactions(self) -> Iterator[Metric]:
+        entries = [self._view.entries[record.id] for record in self._view.unfinished()]
+        ages = [time.time() - datetime.fromisoformat(one.decided).timestamp() for one in entries if one.decided]
+        counts = {"open": len(entries) - len(ages), "in_doubt": len(ages)}
+        yield _family("transactions", "Transactions that are not finished.", ("state",), counts)
+        text = "Time since the oldest decision that is not carried out everywhere."
+        yield GaugeMetricFamily("odyssey_transaction_in_doubt_seconds", text, max(ages, default=0))
+
+
+def _networks(state: Snapshot) -> Iterator[Metric]:
+    scales = {key: network.scale for key in state.networks if (network := state.network(key)) is not None}
+    nodes = Counter({f"{key}/{phase}": 0 for key in scales for phase in (ADMITTED, STANDBY, DRAINING)})
+    nodes.update(f"{node.key}/{node.phase}" for node in state.nodes.values())
+    yield _family("network_nodes", "Nodes of a network by phase.", (*_NETWORK, "phase"), nodes)
+    for name, text, values in (
+        ("nodes_min", "Nodes that a network has at least.", {key: one.min for key, one in scales.items()}),
+        ("nodes_max", "Nodes that a network has at most.", {key: one.max for key, one in scales.items()}),
+        ("standby_wanted", "Standby nodes that it shall have.", {key: one.standby for key, one in scales.items()}),
+    ):
+        yield _family(f"network_{name}", text, _NETWORK, values)
+
+
+def _participants(state: Snapshot, present: frozenset[str]) -> Iterator[Metric]:
+    connected = {name: name in present for name in present | expected(state)}
+    yield _family("participant_connected", "Whether a participant is connected.", ("participant",), connected)
+
+
+def _family(name: str, text: str, labels: Sequence[str], values: Mapping[str, float]) -> Metric:
+    """The keys of `values` are the values of the labels, with `/` between them."""
+    kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
+    family = kind(f"odyssey_{name}", text, labels=labels)
+    for key, value in sorted(values.items()):
+        family.add_metric(key.split("/"), value)
+    return family
