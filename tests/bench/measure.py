@@ -256,13 +256,13 @@ def docker_run(world: World, host: str, image: str, node: str) -> Bare:
     name = f"bench-bare-{secrets.token_hex(3)}"
     docker = ["docker", "-H", f"unix://{engine}"]
     begun = time.monotonic()
-    _run([*docker, "run", "-d", "--network", "none", "--name", name, *binds, image])
+    output([*docker, "run", "-d", "--network", "none", "--name", name, *binds, image])
     returned = time.monotonic() - begun
     try:
         pid = int(observe.ask_engine(engine, f"/containers/{name}/json")["State"]["Pid"])
         listening = asyncio.run(_listening(pid)) - begun
     finally:
-        _run([*docker, "rm", "-f", "-v", name])
+        output([*docker, "rm", "-f", "-v", name])
     return Bare(returned, listening)
 
 
@@ -277,7 +277,8 @@ async def _listening(pid: int) -> float:
     raise WorldError("the program in the bare container does not listen")
 
 
-def _run(command: list[str]) -> str:
+def output(command: list[str]) -> str:
+    """What a command prints. Raises `WorldError` if it fails."""
     done = subprocess.run(command, capture_output=True, text=True, timeout=CALL_TIMEOUT, check=False)
     if done.returncode != 0:
         raise WorldError(f"{' '.join(command)} failed: {done.stderr.strip()}")
