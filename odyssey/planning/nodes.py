@@ -49,7 +49,7 @@ def grow(builder: Builder, groups: Iterable[Sequence[Network]], target_of: Targe
             turn(builder, batch, ADMITTED)
         _replace(builder, [node for target in targets for node in target.replace])
         wanted = [(builder.made(target.network.key), ordinal) for target in targets for ordinal in target.start]
-        for part in _batches(builder, wanted, [network for network, _ in wanted]):
+        for part in _batches(builder.options.starts, wanted, [network for network, _ in wanted]):
             allocator = allocator or Allocator(builder.now)
             try:
                 start(builder, allocator, part, ADMITTED)
@@ -90,7 +90,7 @@ def settle(builder: Builder, keys: Iterable[str], names: Container[str] | None =
 
 def retire(builder: Builder, nodes: Sequence[NodeState]) -> None:
     """Remove nodes that nothing new reaches any more: the containers first, then their flows and addresses."""
-    for batch in _batches(builder, nodes, [builder.network(node.key) for node in nodes]):
+    for batch in _batches(builder.options.batch, nodes, [builder.network(node.key) for node in nodes]):
         draft = Draft(titled("retire", batch), RETIRE)
         for node in batch:
             draft.node(node.name)
@@ -111,11 +111,11 @@ def retire(builder: Builder, nodes: Sequence[NodeState]) -> None:
         builder.add(draft)
 
 
-def _batches(builder: Builder, items: Sequence[T], networks: Sequence[Network]) -> list[list[T]]:
-    """`items`, each of its network, in pieces of at most `options.batch`; a cluster has one at most in each."""
+def _batches(most: int, items: Sequence[T], networks: Sequence[Network]) -> list[list[T]]:
+    """`items`, each of its network, in pieces of `most` or fewer; a cluster has one at most in each."""
     batches: list[list[T]] = []
     clusters: list[set[str]] = []
-    most, full = builder.options.batch, 0
+    full = 0
     for item, network in zip(items, networks, strict=True):
         own = {network.key} if network.clustered else set()
         while full < len(batches) and len(batches[full]) == most:
@@ -153,7 +153,7 @@ def keep_standby(builder: Builder, networks: Iterable[Network]) -> None:
         builder.expect(network, max(0, missing))
         wanted += [(builder.made(network.key), ordinal) for ordinal in fresh(builder.now, network, missing)]
     retire(builder, surplus)
-    for part in _batches(builder, wanted, [network for network, _ in wanted]):
+    for part in _batches(builder.options.starts, wanted, [network for network, _ in wanted]):
         allocator = allocator or Allocator(builder.now)
         start(builder, allocator, part, STANDBY)
 
@@ -193,13 +193,29 @@ _TURNS = {
 def start(
     builder: Builder, allocator: Allocator, wanted: Sequence[Wanted], phase: str, copy: CopyStep | None = None
 ) -> None:
-    """Append the transaction that starts nodes, each of the revision from which its definition was made.
+    """Append the transactions that start nodes, each of the revision from which its definition was made.
 
     Tasks of the revision that have not run yet run before. A node whose volumes were copied starts with the `copy`.
     """
     for network in {network.key: network for network, _ in wanted}.values():
         run_tasks(builder, network)
     nodes = _placed(builder, allocator, wanted, phase, copy.target if copy is not None else None)
+    deadline = builder.options.start + max(network.health["deadline"] for network, _ in wanted)
+    for batch in _by_host(builder.options.batch, nodes):
+        builder.add(_starting(builder, batch, phase, copy), deadline)
+
+
+def _by_host(most: int, nodes: Sequence[NodeState]) -> list[list[NodeState]]:
+    """`nodes` in their order, in pieces that have `most` or fewer on each host: hosts work side by side."""
+    batches: list[list[NodeState]] = [[]]
+    for node in nodes:
+        if sum(other.host == node.host for other in batches[-1]) == most:
+            batches.append([])
+        batches[-1].append(node)
+    return batches
+
+
+def _starting(builder: Builder, nodes: Sequence[NodeState], phase: str, copy: CopyStep | None) -> Draft:
     draft = Draft(titled("start standby" if phase == STANDBY else "start", nodes), ADD)
     for node in nodes:
         store_node(draft, node)
@@ -217,8 +233,7 @@ def start(
     _specify(builder, draft, nodes)
     if phase == ADMITTED:
         builder.write_files(draft, builder.users(keys))
-    healthy = max(network.health["deadline"] for network, _ in wanted)
-    builder.add(draft, builder.options.start + healthy)
+    return draft
 
 
 def _placed(

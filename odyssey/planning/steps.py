@@ -22,13 +22,15 @@ class PlanRefused(ValueError):
 class PlanOptions:
     """How to plan.
 
-    `batch` is the most nodes that one transaction starts, withdraws or retires. `deadline` (seconds) bounds the
-    prepare of a transaction that starts nothing; one that starts nodes gets `start` seconds and the longest health
-    deadline of its nodes. With `new_volumes` a node whose volume is out of reach begins with an empty one. `new_nodes`
-    are the most that the plan may start, None: any number. With `again` a revision may be tried that was found bad.
+    `batch` is the most nodes that one transaction withdraws or retires, or starts on one host; `starts` the most that
+    it starts on all hosts together. `deadline` (seconds) bounds the prepare of a transaction that starts nothing; one
+    that starts nodes gets `start` seconds and the longest health deadline of its nodes. With `new_volumes` a node whose
+    volume is out of reach begins with an empty one. `new_nodes` are the most that the plan may start, None: any number.
+    With `again` a revision may be tried that was found bad.
     """
 
     batch: int = 8
+    starts: int = 64
     deadline: float = 30.0
     start: float = 60.0
     new_volumes: bool = False

@@ -37,7 +37,7 @@ def test_an_apply_returns_to_the_count_of_the_document() -> None:
 
 def test_a_count_that_was_never_reached_is_corrected_by_itself() -> None:
     world = running()
-    world.carry_out(plan(world.state, ScaleGoal("shop", "app", 8), PlanOptions(batch=1)).steps[0])
+    world.carry_out(plan(world.state, ScaleGoal("shop", "app", 8), PlanOptions(starts=1)).steps[0])
     assert world.state.networks["shop/app"].count == 8 and len(world.state.admitted("shop/app")) == 3
     step = world.reach(ScaleGoal("shop", "app", 3)).steps[0]
     assert isinstance(step, TransactionStep) and step.participants == {}, "the state alone is wrong"

@@ -138,9 +138,16 @@ def test_scaling_down_withdraws_drains_and_retires_the_highest_ordinals() -> Non
     assert [node.name for node in world.state.standby("shop/app")] == ["shop-app-7"]
 
 
+@pytest.mark.parametrize(("count", "sizes"), [(24, [24]), (26, [24, 2])])
+def test_each_host_starts_a_batch_at_the_same_time(count: int, sizes: list[int]) -> None:
+    world = running(platform({"app": network(1, count=0, most=count)}))
+    made = world.reach(ScaleGoal("shop", "app", count))
+    assert [len(step.nodes) for step in made.steps if isinstance(step, TransactionStep)] == sizes
+
+
 def test_a_large_step_is_cut_into_batches() -> None:
     world = running(platform({"app": network(1, count=0, most=20)}))
-    made = world.reach(ScaleGoal("shop", "app", 20), PlanOptions(batch=8))
+    made = world.reach(ScaleGoal("shop", "app", 20), PlanOptions(starts=8))
     assert [len(step.nodes) for step in made.steps if isinstance(step, TransactionStep)] == [8, 8, 4]
     gone = world.reach(ScaleGoal("shop", "app", 0), PlanOptions(batch=8))
     assert [type(step).__name__ for step in gone.steps] == ["TransactionStep"] * 3 + ["DrainStep"] + [

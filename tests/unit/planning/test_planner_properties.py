@@ -159,7 +159,7 @@ def test_every_step_keeps_what_must_be_true(data: st.DataObject) -> None:
     """Addresses, capacity, containers, switches and neighbour files after every step of any history."""
     fabric = data.draw(st.sampled_from(FABRICS))
     world = begin(data.draw(integers(1, 4)), data.draw(integers(2, 12)), **fabric)
-    options = PlanOptions(batch=data.draw(integers(1, 8)))
+    options = PlanOptions(batch=data.draw(integers(1, 8)), starts=data.draw(integers(1, 16)))
     for _ in range(data.draw(integers(1, 5))):
         goal = attempt(world, data.draw(wishes(world.state)))
         if goal is None:
