@@ -119,12 +119,14 @@ class Answers:
 
     async def _holdings(self, params: Json) -> Json:
         """Tell which of all that nodes may need is here."""
+        wanted = params["images"]  # asked together, the engine is asked once for each
+        images, declared = await asyncio.gather(self._driver.images(wanted), self._driver.declared(wanted))
         return {
-            "images": await self._driver.images(params["images"]),
+            "images": images,
             "secrets": await self._driver.secrets(params["secrets"]),
             "versions": await asyncio.to_thread(self._vault.versions),
             "unhealthy": self._table.unhealthy(),
-            "declared": await self._driver.declared(params["images"]),
+            "declared": declared,
             "volumes": {name: asdict(facts) for name, facts in (await self._driver.volumes()).items()},
             **({"exchange": self._images.address} if self._images is not None and self._images.address else {}),
         }

@@ -13,6 +13,7 @@ from agents import vlan
 from agents.attachment import Standing
 from agents.facts import FACTS_BATCH, FACTS_BATCH6, Facts, HostNic, parse_facts, parse_host_nics
 from agents.namespace import Namespace, in_thread
+from agents.shared import SharedReads
 from agents.spec import Attachment
 
 IP_TIMEOUT = 10.0  # seconds for one run of ip
@@ -36,11 +37,12 @@ class Network:
     def __init__(self, alias: str) -> None:
         self._alias = alias
         self._makes_vlans = False
+        self._reads = SharedReads()
         self.ipv6 = _IPV6_CONF.exists()
 
     async def host_nics(self) -> Mapping[str, HostNic]:
         """Return the host's interfaces by name. Raises NetworkError."""
-        return parse_host_nics(await _ip(["-j", "-d", "-s", "-s", "link", "show"], None, None))
+        return await self._reads.get("nics", _host_nics)
 
     async def reasons(self, attachment: Attachment, nics: Mapping[str, HostNic]) -> tuple[str, ...]:
         """Tell why a node cannot be attached here, in words for people. Raises NetworkError."""
@@ -134,6 +136,10 @@ class Network:
         for number in numbers:
             if nics[attachment.parent(number)].carrier:
                 await _ip_with_carrier(plan.nexthop_commands(attachment, standing, number), namespace)
+
+
+async def _host_nics() -> Mapping[str, HostNic]:
+    return parse_host_nics(await _ip(["-j", "-d", "-s", "-s", "link", "show"], None, None))
 
 
 def _read_sysctls() -> dict[str, str]:

@@ -45,7 +45,7 @@ _log = logging.getLogger(__name__)
 class AgentLimits:
     """Bounds of the agent's work; times are in seconds."""
 
-    parallel_starts: int = 4
+    parallel_starts: int = 8
     parallel_restores: int = 4
     parallel_commands: int = 8
     restore_interval: float = 10.0
@@ -69,6 +69,7 @@ class AgentParticipant(Participant):
         self._avoided: tuple[str, ...] = ()
         self._used: dict[str, str] = {}
         self._starts = asyncio.Semaphore(self._limits.parallel_starts)
+        self._keeps = asyncio.Semaphore(self._limits.parallel_starts)  # a node that is ready waits for no start
         self._commands = asyncio.Semaphore(self._limits.parallel_commands)
         self.restorer = Restorer(
             driver,
@@ -293,7 +294,7 @@ class AgentParticipant(Participant):
         """Keep a node from now on; returns what is not as it has to be."""
         name = node.spec.node
         try:
-            async with self._starts:
+            async with self._keeps:
                 actions = await self._driver.keep(node.spec, node.tx, node.phase)
         except NodeError as error:
             self.restorer.wake(name)

@@ -52,6 +52,15 @@ class Plugs:
         """Return the host's interfaces by name. Raises NetworkError."""
         return await self._network.host_nics()
 
+    def open_namespace(self, node: str) -> Namespace | None:
+        """Open the namespace in which a node was attached; None if none is known, or its container has ended since."""
+        if (plug := self._plugs.get(node)) is None:
+            return None
+        try:
+            return Namespace.of_container(plug.pid, plug.container)
+        except NamespaceGone:
+            return None
+
     async def attach(
         self,
         node: str,

@@ -42,7 +42,7 @@ from agents.exits import how_ended
 from agents.files import NodeFiles, VolumeNotes
 from agents.health import Probe, probe
 from agents.inside import Inside
-from agents.namespace import in_thread
+from agents.namespace import Namespace, in_thread
 from agents.network import Network
 from agents.nics import NicWatch
 from agents.plugs import Plugs
@@ -55,6 +55,8 @@ _LIVE_RESTORE = (
 )
 _INFO_AGE = 60.0
 """Seconds for which the engine's version and settings are believed: to tell them it starts programs of its own."""
+_IMAGES_KEPT = 256
+"""Images whose HEALTHCHECK is remembered."""
 _PAUSED = Probe(False, "its container is paused")
 _RUNNING = ("running", "paused", "restarting")
 
@@ -101,6 +103,7 @@ class DockerDriver(HostDriver):
             self._inside.keep_log,
         )
         self._listened: dict[str, frozenset[int]] = {}
+        self._health_commands: dict[str, tuple[str, ...]] = {}
         self._live_restore = False
         self._info: Mapping[str, Any] = {}
         self._info_until = 0.0
@@ -214,14 +217,13 @@ class DockerDriver(HostDriver):
                 return _PAUSED
             how = await self.ended(spec.node)
             return Probe(how is None, how or "its process runs")
-        sandbox = await self._containers.find(sandbox_name(spec.node))
-        if sandbox is None or not sandbox.running:
-            return Probe(False, f"{sandbox_name(spec.node)} does not run")
 
         async def run(command: tuple[str, ...], timeout: float) -> tuple[int | None, str]:
             try:
                 result = await self._engine.execute(spec.node, command, timeout)
             except DockerError as error:
+                if error.unreachable:
+                    raise  # that says nothing of the node
                 return -1, str(error)
             return result.code, result.output
 
@@ -233,15 +235,33 @@ class DockerDriver(HostDriver):
             return Probe(True, "the control channel says so")
         health = spec.health
         if health.kind == "image":
-            command = health_command(await self._engine.image(spec.image_id or spec.image))
-            if not command:
-                raise NodeFault(f'image {spec.image} has no HEALTHCHECK: say another "health"')
-            health = replace(health, kind="command", command=command)
-        with self._containers.open_namespace(sandbox) as namespace:
+            health = replace(health, kind="command", command=await self._health_command(spec))
+        if (namespace := await self._namespace(spec.node)) is None:
+            return Probe(False, f"{sandbox_name(spec.node)} does not run")
+        with namespace:
             found = await probe(health, spec.attachment.address, namespace, run)
         if found.ok and spec.health.kind == "tcp" and await self._paused(spec.node):
             return _PAUSED  # the kernel accepts connections for it
         return found
+
+    async def _health_command(self, spec: NodeSpec) -> tuple[str, ...]:
+        """The HEALTHCHECK of a node's image, which never changes under one id. Raises NodeFault."""
+        known = self._health_commands.get(spec.image_id or "")
+        command = known or health_command(await self._engine.image(spec.image_id or spec.image))
+        if not command:
+            raise NodeFault(f'image {spec.image} has no HEALTHCHECK: say another "health"')
+        if known is None and spec.image_id is not None:
+            if len(self._health_commands) >= _IMAGES_KEPT:
+                self._health_commands.clear()
+            self._health_commands[spec.image_id] = command
+        return command
+
+    async def _namespace(self, node: str) -> Namespace | None:
+        """Open a node's network namespace; None if its sandbox does not run. The engine is asked only for a new one."""
+        if (known := self._plugs.open_namespace(node)) is not None:
+            return known
+        sandbox = await self._containers.find(sandbox_name(node))
+        return self._containers.open_namespace(sandbox) if sandbox is not None and sandbox.running else None
 
     async def _paused(self, node: str) -> bool:
         workload = await self._containers.find(node)
@@ -294,10 +314,9 @@ class DockerDriver(HostDriver):
 
     @as_node_errors
     async def control(self, spec: NodeSpec, method: str, params: Mapping[str, Any], limit: float) -> Mapping[str, Any]:
-        sandbox = await self._containers.find(sandbox_name(spec.node))
-        if sandbox is None or not sandbox.running or spec.control is None:
+        if spec.control is None or (namespace := await self._namespace(spec.node)) is None:
             raise NodeSilent(f"node {spec.node} does not run")
-        with self._containers.open_namespace(sandbox) as namespace:
+        with namespace:
             return await ask(spec.control, namespace, method, params, limit)
 
     @as_node_errors

@@ -27,6 +27,7 @@ import requests
 
 from agents.docker.processes import send
 from agents.namespace import finished
+from agents.shared import SharedReads
 
 T = TypeVar("T")
 LOG_LIMIT = 256 * 1024  # bytes of log that one call returns
@@ -60,7 +61,7 @@ class DockerError(Exception):
 class DockerLimits:
     """Bounds of the work with one engine; times are in seconds."""
 
-    calls: int = 8
+    calls: int = 16
     commands: int = 8
     stops: int = 32
     timeout: float = 30.0
@@ -91,6 +92,7 @@ class DockerEngine:
         self.limits = limits or DockerLimits()
         self._client: Any = None
         self._connecting = threading.Lock()
+        self._reads = SharedReads()
         self._calls = ThreadPoolExecutor(self.limits.calls, "docker")
         self._commands = ThreadPoolExecutor(self.limits.commands, "docker-exec")
         # A program may take minutes to end well; nothing else waits for it.
@@ -110,10 +112,13 @@ class DockerEngine:
         `timeout` is for how many seconds the engine may say nothing, None: as long as for any call.
         """
         connections, seconds = self.limits.calls + self.limits.commands, timeout or self.limits.timeout
-        return _translated(
+        client = _translated(
             lambda: docker.APIClient(base_url=self.url, version="auto", timeout=seconds, max_pool_size=connections),
             f"connect to the Docker engine at {self.url}",
         )
+        # To search the environment for proxies is a quarter of the work of each call.
+        client.trust_env = not self.url.startswith("unix:")
+        return client
 
     async def run(self, what: str, call: Callable[[Any], T]) -> T:
         """Run `call` with the client in a thread. `what` names the action in errors, such as `start shop-app-1`."""
@@ -211,7 +216,8 @@ class DockerEngine:
 
     async def image(self, reference: str) -> Mapping[str, Any] | None:
         """Return a local image, None if there is none."""
-        return await self._found(f"inspect image {reference}", lambda client: client.inspect_image(reference))
+        what = f"inspect image {reference}"
+        return await self._reads.get(what, lambda: self._found(what, lambda client: client.inspect_image(reference)))
 
     async def images(self) -> Mapping[str, str]:
         """Return the ids of all local images by reference."""
@@ -260,7 +266,9 @@ class DockerEngine:
     async def volumes(self, labels: Iterable[str]) -> Sequence[Mapping[str, Any]]:
         """Return all volumes that carry every one of the labels (`key=value`)."""
         wanted = {"label": list(labels)}
-        found: Mapping[str, Any] = await self.run("list volumes", lambda client: client.volumes(filters=wanted))
+        found: Mapping[str, Any] = await self._reads.get(
+            ("volumes", *wanted["label"]), lambda: self.run("list volumes", lambda client: client.volumes(wanted))
+        )
         return found["Volumes"] or ()
 
     async def volume(self, name: str) -> Mapping[str, Any] | None:

@@ -7,6 +7,7 @@ import asyncio
 import json
 import os
 import signal
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +15,11 @@ import pytest
 
 import schemas
 from agents.docker.containers import POOL, Owner, sandbox_config
+from agents.docker.engine import DockerError
 from agents.docker.sandboxes import Sandboxes
+from agents.driver import HostUnreachable
 from agents.files import NodeFiles
+from agents.spec import Health, NodeSpec
 from rdmp.participant import Refused
 from rdmp.rpc import RpcError
 from tests.integration.agent_support import (
@@ -105,6 +109,20 @@ async def test_the_workload_is_hardened_and_knows_itself(host: DockerHost, agent
     assert "172.16.20.1 shop-app-1 node" in result.output
     assert "shop-app-1 info" in result.output
     assert result.code != 0 and "Read-only file system" in result.output
+
+
+async def test_a_check_needs_the_engine_only_to_run_a_command(agent: Agent, monkeypatch: pytest.MonkeyPatch) -> None:
+    await agent.add("t1", node_spec())
+    spec = NodeSpec.parse(node_spec())
+
+    def away(*_: object) -> None:
+        raise DockerError("connection refused", unreachable=True)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(agent.driver._engine, "blocking", away)
+        assert (await agent.driver.probe(spec)).ok
+        with pytest.raises(HostUnreachable):
+            await agent.driver.probe(replace(spec, health=Health("command", command=("true",))))
 
 
 async def test_repeats_find_what_stands(host: DockerHost, agent: Agent) -> None:
