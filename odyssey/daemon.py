@@ -27,6 +27,7 @@ from odyssey.api.inside import Inside
 from odyssey.api.queries import Queries
 from odyssey.api.roles import AccessRole, roles_from_documents
 from odyssey.api.runs import Runs
+from odyssey.api.scaling import Scaling
 from odyssey.api.scaling_events import ScalingEvents
 from odyssey.api.secrets import Secrets
 from odyssey.api.volumes import Volumes
@@ -39,6 +40,7 @@ from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
+from odyssey.orchestrator.scaler import Scaler
 from odyssey.orchestrator.steps import StepRunner
 from odyssey.security.ca import CaError, CertificateAuthority
 from odyssey.security.enrol import EnrolServer, enrol_context
@@ -156,6 +158,7 @@ def _assemble(
     decider = Decider(
         engine, state.view, questions, hub, leadership, images, couriers, config.limits.settle_interval
     )
+    scaler = Scaler(engine, state.view, questions, hub, state.events)
     bus = Bus(epoch, state.view, state.decisions, hub)
     certificates = Certificates(hub, config.pki_dir)
     cabling = Cabling(state.view, questions)
@@ -174,10 +177,10 @@ def _assemble(
         ),
         Fabric(state.view, questions, alarms), Volumes(state.view, questions),
         ImageQueries(state.view, questions, images), EventQueries(state.events),
-        Deciding(decider, state.events),
+        Deciding(decider, state.events), Scaling(scaler, decider, questions),
     )  # fmt: skip
     api.open(parts, forwarding(questions), Inside(state.view, state.events, hub, roles, runs, engine.starting))
-    works = (decider.run, leadership.run, certificates.watch, couriers.run, images.run)
+    works = (decider.run, scaler.run, leadership.run, certificates.watch, couriers.run, images.run)
     return hub, bus, leadership, Figures(state.view, questions, scaling), Alerts(scaling, hub), works
 
 

@@ -240,9 +240,9 @@ class Hub(SessionOwner):
         """Append an event without waiting for it; dropped, counted and logged when too many wait."""
         self._bus.announce(topic, data)
 
-    async def follow(self, topics: Sequence[str]) -> AsyncIterator[Event]:
-        """Yield the events with these topics (patterns) from now on, without end."""
-        async for event in self._bus.follow(topics, await self._bus.newest() + 1):
+    async def follow(self, topics: Sequence[str], first: int = 0) -> AsyncIterator[Event]:
+        """Yield the events with these topics (patterns) from now on, or from the index ``first``, without end."""
+        async for event in self._bus.follow(topics, first or await self._bus.newest() + 1):
             yield event
 
     def changed(self) -> None:

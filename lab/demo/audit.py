@@ -29,6 +29,15 @@ class Records:
         """Transactions that are not finished: preparing, or decided and not yet carried out everywhere."""
         return [record for record in self.transactions if not record["finished"]]
 
+    def refilling(self) -> list[str]:
+        """The networks that lack standby nodes; odysseyd starts those after the call that took them has ended."""
+        phases = [(node["platform"], node["network"], node["phase"]) for node in self.nodes().values()]
+        return [
+            name for key, platform in self.documents.items() if key.startswith("platform/")
+            for name, network in platform["networks"].items()
+            if phases.count((platform["platform"], name, "standby")) < network.get("scale", {}).get("standby", 0)
+        ]  # fmt: skip
+
     def committed(self) -> frozenset[str]:
         """The ids of committed transactions."""
         return frozenset(record["id"] for record in self.transactions if record["state"] == "committed")

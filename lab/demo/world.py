@@ -245,7 +245,7 @@ class World:
         await asyncio.gather(*(asyncio.to_thread(self.lab.start_daemon, daemon) for daemon in daemons))
 
     async def settled(self, timeout: float = SETTLE_TIMEOUT) -> float:
-        """Wait until odysseyd answers, all are connected and no transaction is open; returns the seconds it took."""
+        """Wait until odysseyd answers, all are connected and nothing is open or to refill; returns the seconds."""
         begun = time.monotonic()
         wanted = {"controller", *self.lab.settings.hosts}
         last = "odysseyd does not answer"
@@ -259,7 +259,7 @@ class World:
             except (OSError, RpcError, TimeoutError) as error:
                 last = f"odysseyd does not answer: {error}"
                 return False
-            still = [record["id"] for record in records.open()]
+            still = [record["id"] for record in records.open()] + records.refilling()
             alone = set(self.lab.switches) - {switch["switch"] for switch in switches if switch["connected"]}
             last = f"missing participants: {sorted(missing)}; open: {still}; switches alone: {sorted(alone)}"
             return not missing and not still and not alone

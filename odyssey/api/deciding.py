@@ -34,8 +34,6 @@ class Deciding:
         if name not in state.nodes and (left := next((one for one in state.left_behind() if one.name == name), None)):
             told = {"verdict": "gone", "reason": left.reason, "host": left.host, "network": left.key, "phase": "fenced"}
             return {"node": name, **told, "waits": self._decider.waits.get(left.key)}
-        if name in state.networks:
-            raise RpcError("not_found", f"{name} is a network; odysseyctl rollout status {name} tells of it")
         if (node := state.nodes.get(name)) is None:
             return await self._gone(name, state)
         found = verdict(outlook, node)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping
+from dataclasses import asdict
 from typing import Any
 
 from odyssey.api.alarms import Alarms
@@ -125,8 +126,19 @@ class Queries:
             "count": self._view.documents[f"network/{platform}/{network}"]["count"],
             **{phase: phases.count(phase) for phase in ("standby", "admitted", "draining")},
             "dependsOn": sorted(declared.get("dependsOn", {})),
+            **self._automatic(platform, network),
             **self._served(declared, f"network/{platform}/{network}"),
         }  # fmt: skip
+
+    def _automatic(self, name: str, network: str) -> Answer:
+        """The thresholds of a network that scales by itself, and the hold that is in force."""
+        state = self._view.state()
+        found = state.platforms[name].networks[network]
+        if not state.platforms[name].automatic(found):
+            return {}
+        hold = state.networks[found.key].hold
+        held = asdict(hold) if hold is not None and hold.lasts(time.time()) else None
+        return {"thresholds": list(map(str, found.thresholds)), "hold": held}
 
     def _served(self, declared: Mapping[str, Any], key: str) -> Answer:
         """The service address of a network and how many slots each node has, where there is one."""

@@ -50,6 +50,8 @@ def show_plan(out: Output, answer: Mapping[str, Any], *, flows: bool) -> None:
         for number, step in enumerate(plan["steps"], 1)
     ]
     out.table(_STEPS, steps, "", plural(len(steps), "step"))
+    for sequel in plan.get("afterwards", []):
+        out.line(f"Afterwards, by odysseyd: {sequel['title']}")
     _show_entries(out, answer, flows=flows)
     _show_settings(out, answer, flows=flows)
     counts = Counter(change["op"] for change in changes)

@@ -209,6 +209,9 @@ def _show(app: App, answer: Mapping[str, Any]) -> None:
     keys = ("node", "phase", "host", "address")
     for text in columns([tuple(cell(node.get(key)) for key in keys) for node in answer["nodes"]]):
         app.out.line(text)
+    for change in answer.get("plan", {}).get("changes", ()):
+        if change["kind"] == "scaling" and answer["state"] == "done":
+            app.out.line(f"scaling of {change['name']}: {change['detail']}")
     transactions = answer["transactions"]
     for item in transactions:
         for participant, text in (item.get("degraded") or {}).items():

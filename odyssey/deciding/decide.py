@@ -275,6 +275,8 @@ def _goals(outlook: Outlook, network: Network, step: Move) -> Iterator[Decision]
     elif step.withdraw:
         reason = verdict(outlook, nodes[step.withdraw[0]]).reason
         coming = _successors(outlook, network, [nodes[name] for name in step.withdraw])
+        if reason == "as wanted":
+            reason, coming = f"{key} wants {plural(state.networks[key].count, 'node')}", {}
         yield Decision(WithdrawGoal(*names, step.withdraw, reason), reason, f"change {key}", coming)
     for name in step.retire:
         reason = verdict(outlook, nodes[name]).reason

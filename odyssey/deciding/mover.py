@@ -156,7 +156,8 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     spared = 0 if terms.canary is None else max(0, terms.count - terms.canary)
     names: list[str] = []
     beyond = len(keep) - terms.count - (terms.surge if terms.paused else 0)  # those stay that prove themselves
-    surplus = sorted(keep, key=lambda member: (member.serves, member.proven))[: max(0, beyond)]
+    highest = keep[::-1]  # of equals those go first, as they do by a call
+    surplus = sorted(highest, key=lambda member: (member.serves, member.proven))[: max(0, beyond)]
     for member in (*sorted(leave, key=lambda one: one.serves), *(() if leave else surplus)):
         if not member.known or (member in old and len(old) <= spared):
             continue

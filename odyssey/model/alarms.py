@@ -16,7 +16,18 @@ from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.naming import NETCONF, full_key, is_controller, network_document
 from odyssey.model.revisions import BY_HAND, FAILED, PAUSED, in_short
-from odyssey.model.sight import IN_WORK, UNHEALTHY, Json, Sight, Silence, because, part, port_subject, shortened
+from odyssey.model.sight import (
+    IN_WORK,
+    NO_ROOM,
+    UNHEALTHY,
+    Json,
+    Sight,
+    Silence,
+    because,
+    part,
+    port_subject,
+    shortened,
+)
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from rdmp.roles import reserved_role
 from rdmp.texts import named, plural
@@ -278,7 +289,7 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
         remedy += "odysseyctl platform apply FILE --new-volume"
     elif why.startswith(IN_WORK):
         remedy = "wait for it; docs/operations.md tells what to do about a command that does not end"
-    elif why.startswith("no host can take"):
+    elif why.startswith(NO_ROOM):
         remedy = "make room on a host, or add one; odysseyctl host ls shows them"
     elif "deciding resume" in why:
         remedy = f"odysseyctl rollout status {key} tells more; then odysseyctl deciding resume"

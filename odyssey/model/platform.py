@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
@@ -12,6 +13,7 @@ from odyssey.model.holdings import secrets_of
 from odyssey.model.inventory import L4Port, Resources, parse_ports
 from odyssey.model.naming import full_key, network_key, volume_name
 from odyssey.model.revisions import CONTAINER, Recipe, Update
+from odyssey.model.thresholds import IDLE, Threshold
 
 RESOURCES: Mapping[str, Any] = {"cpus": 0.5, "memoryMiB": 256}
 """What a host keeps free for a node where the document names no resources."""
@@ -36,6 +38,14 @@ TASK_TIMEOUT = 600.0
 
 SLOTS = 64
 """Parts in which new connections to a service address are divided where the document names no number."""
+
+MOST_NODES = 10_000
+"""The highest `scale.max`."""
+
+
+def whole(nodes: float) -> int:
+    """Nodes rounded up, 0 to `MOST_NODES`; 30 times 0.1 are 3, whatever binary fractions make of it."""
+    return math.ceil(round(min(nodes, MOST_NODES), 9)) if nodes > 0 else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +87,7 @@ class Scale:
     max: int
     count: int | None
     standby: int
+    idle: float = IDLE
 
     def clamp(self, count: int) -> int:
         """The allowed count nearest to `count`."""
@@ -134,6 +145,14 @@ class Network:
     checked: bool = True
     cpu_limit: float | None = None
     """CPUs that a node may use at most; None, as with Docker, where the document names none."""
+    thresholds: tuple[Threshold, ...] = ()
+    ratios: Mapping[str, float] = field(default_factory=dict)
+    """By the key of a network that it depends on, the nodes of that one which each of its own needs."""
+
+    @property
+    def wakes(self) -> bool:
+        """Whether its last node goes when it is idle, and the first packet brings one."""
+        return bool(self.thresholds) and self.scale.min == 0
 
     @property
     def stateful(self) -> bool:
@@ -200,7 +219,9 @@ class Network:
             subnet=IPv4Network(document["subnet"], strict=False),
             vlan=document["vlan"],
             image=document["image"],
-            scale=Scale(scale["min"], scale["max"], scale.get("count"), scale.get("standby", 0)),
+            scale=Scale(
+                scale["min"], scale["max"], scale.get("count"), scale.get("standby", 0), scale.get("idle", IDLE)
+            ),
             depends_on=_ports_by_name(depends_on),
             exposed_to=_ports_by_name(document.get("exposedTo", {})),
             peers=parse_ports(document["peers"]["ports"]) if "peers" in document else (),
@@ -229,6 +250,8 @@ class Network:
             first_path=first,
             checked="health" in document,
             cpu_limit=resources.cpus if "cpus" in document.get("resources", {}) else None,
+            thresholds=tuple(map(Threshold.parse, document.get("thresholds", ()))),
+            ratios={key: entry["ratio"] for key, entry in depends_on.items() if "ratio" in entry},
         )
 
 
@@ -254,6 +277,20 @@ class Platform:
             for other in network.depends_on:
                 users[other] = (*users.get(other, ()), network.key)
         return cls(document, name, parsed, users)
+
+    def carried(self, key: str) -> list[Network]:
+        """The networks that name a ratio for the network `key`."""
+        users = (self.networks[user.partition("/")[2]] for user in self.users.get(key, ()))
+        return [user for user in users if key in user.ratios]
+
+    def needed(self, key: str, counts: Mapping[str, int], *, standby: bool = False) -> int:
+        """The nodes of `key` that its users need with these `counts` (by key), and with their standby nodes."""
+        users = self.carried(key)
+        return whole(sum(one.ratios[key] * (counts[one.key] + (one.scale.standby if standby else 0)) for one in users))
+
+    def automatic(self, network: Network) -> bool:
+        """Whether a network scales by itself: by thresholds, or with its users."""
+        return bool(network.thresholds or self.carried(network.key))
 
 
 def _service(document: Mapping[str, Any]) -> ServiceAddress:

@@ -16,6 +16,7 @@ from odyssey.model.ipam import usable
 from odyssey.model.naming import HOSTNAME_LIMIT, ORDINAL_DIGITS, network_key, short_key, task_node
 from odyssey.model.platform import Network, Platform
 from odyssey.model.reference_rules import reference_faults
+from odyssey.model.scaling_rules import scaling_faults
 from odyssey.model.service_rules import border_faults, pair_faults, service_faults
 from odyssey.model.snapshot import Snapshot
 from schemas import Fault
@@ -34,6 +35,7 @@ def platform_faults(platform: Platform, snapshot: Snapshot) -> tuple[Fault, ...]
     for network in platform.networks.values():
         found += _network_faults(network, snapshot.inventory)
         found += service_faults(network, snapshot)
+        found += scaling_faults(network, platform, snapshot.inventory)
     found += reference_faults(platform, snapshot)
     found += _clashes(platform, snapshot)
     return by_path(found)

@@ -15,6 +15,8 @@ UNHEALTHY = "is not healthy"
 """What is said of a node whose program is there and does not serve."""
 REASON = 200
 """Characters of a reason that a participant gave."""
+NO_ROOM = "no host can take"
+"""How it begins when a network waits for room."""
 IN_WORK = "a call works on it"
 """Begins what a network waits for while a call holds it."""
 

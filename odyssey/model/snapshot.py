@@ -24,6 +24,7 @@ from odyssey.model.platform import Network, Platform, Task
 from odyssey.model.revisions import TEMPLATE, Revision, Rollout
 from odyssey.model.secrets import Secret
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NetworkState, NodeState
+from odyssey.model.thresholds import Hold
 
 Documents = Mapping[str, Mapping[str, Any]]
 
@@ -47,7 +48,8 @@ class Snapshot:
     `cut` are hosts that nobody reaches although their agents answer, and how that is known.
 
     `avoid` are hosts and standby nodes that the plan does without, and why; `hidden` are the platforms of which whoever
-    asks may not hear.
+    asks may not hear; that is `asker`, at the `time` in seconds since 1970. `ill` are the nodes that were not healthy
+    at the last look, and why: it counts for hosts that were not asked for their `holdings`.
     """
 
     index: int = 0
@@ -73,6 +75,9 @@ class Snapshot:
     cut: Mapping[str, str] = field(default_factory=dict)
     avoid: Mapping[str, str] = field(default_factory=dict)
     hidden: frozenset[str] = frozenset()
+    asker: str = ""
+    time: float = 0.0
+    ill: Mapping[str, str] = field(default_factory=dict)
     _by_network: dict[str, list[NodeState]] = field(init=False, repr=False, compare=False, default_factory=dict)
     _made: dict[str, Network] = field(init=False, repr=False, compare=False, default_factory=dict)
 
@@ -219,8 +224,8 @@ class Snapshot:
 
     def sick(self, node: NodeState) -> str | None:
         """Why a node cannot be admitted as it is, None if nothing is known against it. Its agent looks again."""
-        holdings = self.holdings.get(node.host, Holdings())
-        return self.avoid.get(node.name) or self.cut.get(node.host) or holdings.unhealthy.get(node.name)
+        ill = self.holdings[node.host].unhealthy if node.host in self.holdings else self.ill
+        return self.avoid.get(node.name) or self.cut.get(node.host) or ill.get(node.name)
 
     def draining(self, key: str) -> tuple[NodeState, ...]:
         """Draining nodes of a network by ordinal."""
@@ -255,6 +260,15 @@ class Snapshot:
         """The nodes that may still run on hosts that were lost; of those that left for good nobody waits."""
         hosts = self.inventory.hosts if self.inventory is not None else {}
         return tuple(node for node in self.fenced.values() if node.host in hosts)
+
+    def hold(self, key: str) -> Hold | None:
+        """The hold of a network that is in force at `time`."""
+        hold = self.networks[key].hold if key in self.networks else None
+        return hold if hold is not None and hold.lasts(self.time) else None
+
+    def refilling(self, key: str) -> int:
+        """How many nodes of a network are being started to stand by."""
+        return sum(node.key == key and node.phase == STANDBY for node in self.pending.values())
 
     def taken_names(self) -> frozenset[str]:
         """Node names that exist or that an open transaction holds."""

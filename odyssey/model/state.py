@@ -4,11 +4,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from ipaddress import IPv4Address, IPv6Address
 from typing import Any
 
 from odyssey.model.naming import network_key
+from odyssey.model.thresholds import Hold
 
 ADMITTED = "admitted"
 STANDBY = "standby"
@@ -27,7 +28,7 @@ class NetworkState:
     `id` names it in the switches (1..32767), `count` is how many admitted nodes are wanted, and `homes` tells on which
     host the volume of each stateful node lies, also while that node does not exist. `returning` are those whose data is
     in use and that have to start anew, by name, with their addresses. Where it has a service address, `slots` names the
-    node of each slot and `pins` that of each client prefix, for switches that need it.
+    node of each slot and `pins` that of each client prefix, for switches that need it. `hold` may have ended.
     """
 
     key: str
@@ -37,13 +38,14 @@ class NetworkState:
     returning: Mapping[str, str] = field(default_factory=dict)
     slots: tuple[str, ...] = ()
     pins: Mapping[str, str] = field(default_factory=dict)
+    hold: Hold | None = None
 
     @classmethod
     def parse(cls, key: str, document: Mapping[str, Any]) -> NetworkState:
         """Parse the document ``network/<key>``."""
         slots, pins = tuple(document.get("slots", ())), document.get("pins", {})
-        returning = document.get("returning", {})
-        return cls(key, document["id"], document["count"], document.get("homes", {}), returning, slots, pins)
+        returning, hold = document.get("returning", {}), Hold(**document["hold"]) if "hold" in document else None
+        return cls(key, document["id"], document["count"], document.get("homes", {}), returning, slots, pins, hold)
 
     def document(self) -> dict[str, Any]:
         """The document ``network/<key>``."""
@@ -56,6 +58,8 @@ class NetworkState:
             document["slots"] = list(self.slots)
         if self.pins:
             document["pins"] = dict(self.pins)
+        if self.hold is not None:
+            document["hold"] = asdict(self.hold)
         return document
 
 

@@ -79,7 +79,7 @@ class CallBook:
         found = await self.find(call.id)
         if found is None:
             try:
-                return await self.save(call)
+                return await self.save(call, durable=False)  # nothing is done before it is stored again
             except Conflict:
                 found = await self.find(call.id)
         if found is None or found.digest != call.digest:
@@ -90,11 +90,12 @@ class CallBook:
             )
         return found
 
-    async def save(self, call: Call) -> Call:
-        """Store `call` durably over the revision it was read at. Raises Conflict."""
+    async def save(self, call: Call, *, durable: bool = True) -> Call:
+        """Store `call` over the revision it was read at. Raises Conflict."""
         if not call.request:
             return call
-        written = await self._store.commit(Set(PREFIX + call.id, call.document(), expect=call.revision))
+        change = Set(PREFIX + call.id, call.document(), expect=call.revision)
+        written = await self._store.commit(change, durable=durable)
         return replace(call, revision=written.revision)
 
     async def end(self, call: Call, state: str, answer: Mapping[str, Any]) -> None:

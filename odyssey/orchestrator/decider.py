@@ -16,6 +16,7 @@ from odyssey.deciding.hosts import frozen
 from odyssey.deciding.needs import missing
 from odyssey.deciding.outlook import Left, NodeSeen, Outlook, Tries
 from odyssey.model.naming import network_document, network_key
+from odyssey.model.sight import NO_ROOM
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import DRAINING, NodeState
 from odyssey.orchestrator.callers import Callers
@@ -35,6 +36,8 @@ _log = logging.getLogger(__name__)
 SUBJECT = "odysseyd"
 TOPICS = ("node.*", "peer.*", "switch.*", "platform.*", "rollout.*", "host.*")
 """Events after which it is looked at once."""
+_ADMISSION = ("switch.wanted", "node.admitted")
+"""But for these: a look would take the processor from an admission, whose end is news anyway."""
 SOON = 0.5
 """Seconds between two looks while something only takes its time."""
 PAUSE = 0.05
@@ -78,6 +81,7 @@ class Decider:
         self._held: dict[str, float] = {}
         self._left: Mapping[str, Left] = {}
         self._counting: asyncio.Task[None] | None = None
+        engine.on_end.append(self._news.set)
 
     async def run(self) -> None:
         """Loop until cancelled."""
@@ -100,7 +104,8 @@ class Decider:
         async for event in self._hub.follow(TOPICS):
             if event.topic == "switch.port":
                 self._hosts.look_again()
-            self._news.set()
+            if event.topic not in _ADMISSION:
+                self._news.set()
 
     async def once(self) -> None:
         """Look once, and begin what is wanted."""
@@ -140,6 +145,7 @@ class Decider:
             for name, told in nodes.items()
             if name in steady and state.nodes[name].host == host
         }
+        self._engine.ill = {name: one.reason or "not healthy" for name, one in seen.items() if one.healthy is False}
         self._condemned &= state.nodes.keys()
         if self._outlook is not None and self._outlook.state.uses != state.uses:
             self._refused.clear()  # there may be room now
@@ -222,7 +228,7 @@ class Decider:
         except RpcError as error:
             if error.code == "refused" and isinstance(goal := decision.goal, StartGoal | TaskGoal):
                 told = (f"{one.found}: {one.expected.partition('; ')[2] or one.expected}" for one in error.faults)
-                self._refused[_revision(goal)] = Tries(1, time.time(), f"no host can take {'; '.join(told)}")
+                self._refused[_revision(goal)] = Tries(1, time.time(), f"{NO_ROOM} {'; '.join(told)}")
             elif error.code == "busy":
                 self._rest(decision)
             else:

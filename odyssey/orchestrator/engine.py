@@ -10,12 +10,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 import uuid
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
 from odyssey.config import OrchestratorLimits
+from odyssey.model.holdings import Holdings
 from odyssey.model.naming import CONTROLLER, NETCONF, network_document, node_document
 from odyssey.model.sight import IN_WORK
 from odyssey.model.snapshot import Snapshot
@@ -23,8 +25,8 @@ from odyssey.orchestrator.calls import Call, CallBook
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.steps import Outcome, StepRunner
-from odyssey.orchestrator.work import PROGRESS_QUEUE, End, MayHearOf, Work
-from odyssey.planning.goals import Goal, plan
+from odyssey.orchestrator.work import End, Listener, MayHearOf, Work
+from odyssey.planning.goals import Goal, RetireGoal, plan
 from odyssey.planning.participants import expected
 from odyssey.planning.steps import (
     CopyStep,
@@ -44,11 +46,8 @@ from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
 
 _log = logging.getLogger(__name__)
-Listener = Callable[[Mapping[str, Any]], Awaitable[None]]
 _LOOK_AGAIN = 1.0
 """Seconds between two looks at a rollout that nothing is heard of."""
-_LAST_PROGRESS = 2.0
-"""Seconds that a watcher gets to read what is left once the work has ended."""
 
 
 class Engine:
@@ -69,6 +68,10 @@ class Engine:
         """By network, why it is not as wanted yet although nobody works on it."""
         self.cut: Mapping[str, str] = {}
         """Hosts on which nothing is to be started because nobody reaches them, and how that is known."""
+        self.ill: Mapping[str, str] = {}
+        """Nodes that were not healthy at the last look, and why."""
+        self.on_end: list[Callable[[], None]] = []
+        """Called whenever something that changed the state has ended, and has let go of its locks."""
 
     async def submit(
         self, request: Mapping[str, Any], subject: str, listener: Listener, may_hear_of: MayHearOf = lambda _: True
@@ -95,7 +98,7 @@ class Engine:
             if call.goal is None:  # nothing of it was begun: whoever repeats it says it all again
                 await self._calls.forget(call)
             raise
-        return await self._watch(work, listener)
+        return await work.watch(listener)
 
     async def _require_unused(self, call_id: str) -> None:
         """See that a new call has transactions of its own: those of one that is no longer kept may still stand."""
@@ -115,7 +118,7 @@ class Engine:
         """The documents of nodes that running plans are about to start."""
         return {key: node for work in self._running.values() for key, node in work.placements.items()}
 
-    async def pursue(self, goal: Goal, reason: str, subject: str) -> Mapping[str, Any]:
+    async def pursue(self, goal: Goal, reason: str, subject: str, trigger: str = "odysseyd") -> Mapping[str, Any]:
         """Reach a goal that no call asked for, and return the answer as for a call; `reason` is for people.
 
         Nothing of it is kept but its transactions: after a restart whoever wants the goal finds it again. Cancelled,
@@ -126,9 +129,10 @@ class Engine:
         platform = getattr(goal, "platform", None)
         # Whoever may see that platform alone is told why nothing can be done yet.
         work = Work(
-            call, Wish(lambda _: goal), lambda name: platform in (None, name), own=True, places=goal.places
-        )
-        answer = await self._watch(self._start(work), _unwatched)
+            call, Wish(lambda _: goal, prompt=True), lambda name: platform in (None, name), own=True,
+            trigger={"kind": trigger, "reason": reason},
+        )  # fmt: skip
+        answer = await self._start(work).watch(_unwatched)
         _log.info("%s: %s", call.id, answer["state"])
         return answer
 
@@ -188,22 +192,6 @@ class Engine:
             if count >= most:
                 raise RpcError("too_many_calls", f"{most} calls are in work ([limits] {name}); repeat later")
 
-    async def _watch(self, work: Work, listener: Listener) -> Mapping[str, Any]:
-        """Pass progress on until the work ends; a watcher that leaves does not stop the work."""
-        queue: asyncio.Queue[Mapping[str, Any] | None] = asyncio.Queue(2 * PROGRESS_QUEUE + 1)
-        for message in work.history:
-            queue.put_nowait(message)
-        work.watchers.append(queue)
-        assert work.task is not None
-        sender = asyncio.create_task(_forward(queue, listener))
-        try:
-            return await asyncio.shield(work.task)
-        finally:
-            work.watchers.remove(queue)
-            queue.put_nowait(None)
-            await asyncio.wait([sender], timeout=_LAST_PROGRESS)
-            sender.cancel()
-
     async def _planned(self, work: Work) -> Mapping[str, Any]:
         _, planned, _ = await self._plan(work)
         entries, settings = await asyncio.gather(
@@ -211,27 +199,39 @@ class Engine:
         )
         flows, values = entries or {}, settings or {}
         return {
-            "id": work.call.id, "state": "planned", "index": planned.index, "plan": planned.to_json(),
+            **work.workflow(planned, "planned", planned.index),
             "switches": flows.get("switches", {}), "notes": flows.get("notes", {}), "controller": entries is not None,
             "settings": values.get("switches", {}), "netconf": settings is not None,
             "refusals": [*flows.get("refusals", []), *values.get("refusals", [])],
         }  # fmt: skip
 
     async def _snapshot(self, work: Work) -> Snapshot:
-        await self._questions.wait_for(expected(self._view.state()), self._started + self._limits.start_grace)
-        holdings = await self._questions.holdings(self._view.needs() | work.wish.needs) if work.places else {}
+        """The state for a plan; an admission does not wait for what hosts have for new nodes. Raises PlanRefused."""
+        if (grace := self._started + self._limits.start_grace) > asyncio.get_running_loop().time():
+            await self._questions.wait_for(expected(self._view.state()), grace)
+        if work.wish.prompt and not work.wish.goal(known := self._known(work, {})).asks_hosts(known):
+            return known
+        holdings = await self._questions.holdings(self._view.needs() | work.wish.needs)
         # Nobody else waits for a controller that hangs.
         switches = await self._questions.switches() if work.wish.asks_switches else frozenset()
+        return self._known(work, holdings, switches)
+
+    def _known(self, work: Work, holdings: Mapping[str, Holdings], switches: frozenset[str] = frozenset()) -> Snapshot:
         snapshot = self._view.snapshot(holdings, self._questions.present(), self._placed(), switches)
         hidden = frozenset(name for name in {**snapshot.platforms, **snapshot.coming} if not work.may_hear_of(name))
-        return replace(snapshot, avoid=dict(work.avoid), cut=self.cut, hidden=hidden)
+        return replace(
+            snapshot, avoid=dict(work.avoid), cut=self.cut, hidden=hidden, asker=work.call.subject, time=time.time(),
+            ill=self.ill, reserved=self.locks.taken(but=work.call.id),
+        )  # fmt: skip
 
     async def _work(self, work: Work) -> Mapping[str, Any]:
         call_id = work.call.id
         try:
             goal, planned, before = await self._begin(work)
             work.wish = replace(work.wish, goal=lambda _: goal)
-            work.call = await self._calls.save(replace(work.call, state="running", goal=goal.to_json()))
+            work.call = replace(work.call, state="running", goal=goal.to_json())
+            if not (planned.steps and isinstance(planned.steps[0], TransactionStep)):  # else it is stored with that
+                work.call = await self._calls.save(work.call)
             return await self._carry_out(work, goal, planned, before)
         except RpcError as error:
             _log.info("call %s refused: %s", call_id, error)
@@ -248,6 +248,8 @@ class Engine:
         finally:
             self._running.pop(call_id, None)
             await self.locks.release(call_id)
+            for tell in self.on_end if work.call.transactions else ():
+                tell()
 
     async def _broke_off(self, call_id: str, code: str, message: str) -> None:
         """Store that nobody works on a call any more, which ended otherwise than by an answer."""
@@ -271,11 +273,11 @@ class Engine:
         if end.state == "done":
             planned, end = await self._reach(work, planned)
         error = end.error
-        atomic = work.call.request.get("options", {}).get("atomic")
+        atomic = work.options.get("atomic")
         if end.state == "failed" and not end.final and (atomic or goal.leaves_a_shell(before, self._view.documents)):
             undone = await self._undo(work, goal.undone(before))
             error = {**(error or {}), "undone": undone is None, "undo": undone}
-        answer = self._answer(work.call, planned, end.state, error)
+        answer = self._answer(work, planned, end.state, error)
         await self._calls.end(work.call, end.state, answer)
         return answer
 
@@ -310,18 +312,15 @@ class Engine:
     async def _plan(self, work: Work) -> tuple[Goal, Plan, Snapshot]:
         """Plan on the newest state, where no earlier plan of the work counts. Raises RpcError with every fault."""
         work.placements = {}
-        snapshot = await self._snapshot(work)
-        asked = work.call.request.get("options", {})
-        index = asked.get("index")
-        if work.call.goal is None and index not in (None, snapshot.index):
-            raise RpcError(
-                "index_changed",
-                f"the state moved from index {index} to {snapshot.index} since that plan; look at a new plan",
-            )
+        asked = work.options
         options = PlanOptions(
             new_volumes=asked.get("newVolume", False), new_nodes=self._limits.new_nodes, again=asked.get("again", False)
         )
         try:
+            snapshot = await self._snapshot(work)
+            if work.call.goal is None and (index := asked.get("index")) not in (None, snapshot.index):
+                moved = f"the state moved from index {index} to {snapshot.index} since that plan; look at a new plan"
+                raise RpcError("index_changed", moved)
             goal = work.wish.goal(snapshot)
             left = {host: why for host, why in goal.gives_up().items() if host not in snapshot.present}
             if left and not asked.get("dryRun"):
@@ -331,7 +330,7 @@ class Engine:
         except PlanRefused as refused:
             raise RpcError("refused", "the plan is refused", refused.faults) from refused
 
-    async def _begin(self, work: Work) -> tuple[Goal, Plan, Snapshot]:
+    async def _begin(self, work: Work, *, tell: bool = True) -> tuple[Goal, Plan, Snapshot]:
         """Plan, and take the plan's locks in the same step of the event loop; who is undoing has them already."""
         loop = asyncio.get_running_loop()
         end = loop.time() + self._limits.lock_wait
@@ -339,7 +338,7 @@ class Engine:
             goal, planned, snapshot = await self._plan(work)
             if work.undoing or self.locks.take(planned.locks, work.call.id):
                 work.placements = planned.placements()
-                if not work.undoing:
+                if tell and not work.undoing:
                     work.tell({
                         "kind": "plan", "index": planned.index, "changes": planned.to_json()["changes"],
                         "notes": list(planned.notes),
@@ -352,7 +351,7 @@ class Engine:
             late = f"{conflict} is still being changed after {self._limits.lock_wait:g} s; repeat later"
             busy = RpcError("busy", late)
             if work.own:
-                raise busy
+                raise RpcError("busy", f"it waits for {conflict}")
             work.tell({"kind": "message", "text": f"waiting for {conflict}"})
             try:
                 await self.locks.wait(max(0.0, min(end - loop.time(), self._limits.settle_interval)))
@@ -360,10 +359,12 @@ class Engine:
                 if loop.time() >= end:
                     raise busy from None
 
-    async def _steps(self, work: Work, planned: Plan) -> End:
-        for number, step in enumerate(planned.steps, 1):
+    async def _steps(self, work: Work, planned: Plan, first: int = 1) -> End:
+        for number, step in enumerate(planned.steps, first):
             work.doing = step.title
             if isinstance(step, DrainStep):
+                if step.yields and not work.options.get("atomic"):  # else the way back needs the network as it is
+                    return await self._retire(work, step, number + 1)
                 await self._runner.drain(step, work.tell)
                 continue
             if isinstance(step, QuietStep):
@@ -396,6 +397,20 @@ class Engine:
                 return End("pending", _error("pending", text, record.id))
         return End()
 
+    async def _retire(self, work: Work, step: DrainStep, number: int) -> End:
+        """Drain nodes while others may change their network, and retire them from the state as it is then."""
+        names = tuple(name for name, _ in step.nodes)
+        node = self._view.state().nodes[names[0]]
+        work.wish = replace(work.wish, goal=lambda _: RetireGoal(node.platform, node.network, names, ""))
+        await self.locks.release(work.call.id, set(map(node_document, names)))
+        await self._runner.drain(step, work.tell)
+        try:
+            _, planned, _ = await self._begin(work, tell=False)
+        except RpcError as refused:
+            why = "; ".join(fault.message for fault in refused.faults) or refused.message
+            return End("pending", {"code": "pending", "message": f"withdrawn, and retired later: {why}"})
+        return await self._steps(work, planned, number)
+
     async def _follow(self, work: Work, step: WatchStep) -> End:
         """Watch something to its end, without keeping anybody from the networks."""
         work.watches = True
@@ -423,14 +438,13 @@ class Engine:
         work.call = await self._calls.save(replace(work.call, transactions=(*work.call.transactions, tx_id)))
         return await self._runner.transact(tx_id, number, step.stamped(tx_id, work.call.subject, utc_now()), work.tell)
 
-    def _answer(
-        self, call: Call, planned: Plan, state: str, error: Mapping[str, Any] | None
-    ) -> Mapping[str, Any]:
+    def _answer(self, work: Work, planned: Plan, state: str, error: Mapping[str, Any] | None) -> Mapping[str, Any]:
+        call = work.call
         records = [self._view.entries[tx].record for tx in call.transactions if tx in self._view.entries]
         touched = {key for record in records for key in record.changes if key.startswith("node/")}
         standing = (self._view.documents.get(key) for key in sorted(touched))
         answer: dict[str, Any] = {
-            "id": call.id, "state": state, "index": self._view.index, "plan": planned.to_json(),
+            **work.workflow(planned, state, self._view.index),
             "nodes": [node for node in standing if node is not None],
             "transactions": self._view.summaries(call.transactions),
         }  # fmt: skip
@@ -445,11 +459,6 @@ def _of(host: str, why: str) -> str:
 
 async def _unwatched(message: Mapping[str, Any]) -> None:
     _log.debug("%s", message)
-
-
-async def _forward(queue: asyncio.Queue[Mapping[str, Any] | None], listener: Listener) -> None:
-    while (message := await queue.get()) is not None:
-        await listener(message)
 
 
 def _error(code: str, message: str, tx_id: str) -> Mapping[str, Any]:

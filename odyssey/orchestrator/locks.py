@@ -33,9 +33,9 @@ class LockTable:
         """The call that holds an object."""
         return self._holders.get(name)
 
-    def taken(self) -> frozenset[str]:
-        """Everything that somebody holds."""
-        return frozenset(self._holders) | self._also_held()
+    def taken(self, but: str = "") -> frozenset[str]:
+        """Everything that somebody holds, `but` for one call."""
+        return frozenset(name for name, holder in self._holders.items() if holder != but) | self._also_held()
 
     def take(self, names: Collection[str], holder: str) -> bool:
         """Take all of `names` for `holder`, who may have some of them, or none."""
@@ -46,9 +46,11 @@ class LockTable:
 
     async def release(self, holder: str, keep: Collection[str] = ()) -> None:
         """Free everything that `holder` has but for `keep`, and wake those that wait."""
-        self._holders = {name: other for name, other in self._holders.items() if other != holder or name in keep}
-        async with self._freed:
-            self._freed.notify_all()
+        before = self._holders
+        self._holders = {name: other for name, other in before.items() if other != holder or name in keep}
+        if len(self._holders) < len(before):  # else two that are turned away would wake each other without end
+            async with self._freed:
+                self._freed.notify_all()
 
     async def wait(self, seconds: float) -> None:
         """Wait until something was freed, at most `seconds`. Raises TimeoutError."""

@@ -4,17 +4,21 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from odyssey.orchestrator.calls import Call
+from odyssey.planning.steps import Plan
 from odyssey.services import Wish
 from rdmp.rpc import RpcError
 
 MayHearOf = Callable[[str], bool]
 """Whether whoever calls may be told the names of a platform, and of its networks and nodes."""
+Listener = Callable[[Mapping[str, Any]], Awaitable[None]]
 PROGRESS_QUEUE = 1000
+_LAST_PROGRESS = 2.0
+"""Seconds that a watcher gets to read what is left once the work has ended."""
 
 
 @dataclass(slots=True)
@@ -28,8 +32,8 @@ class Work:
     """Whether it leads back by now, to what was there before."""
     own: bool = False
     """Whether nobody asked for it: then it waits for nobody, and is looked at anew."""
-    places: bool = True
-    """Whether it may start nodes, so that hosts have to be asked what they have for them."""
+    trigger: Mapping[str, str] = field(default_factory=dict)
+    """`kind` and `reason` of what has started it, if no call has."""
     task: asyncio.Task[Mapping[str, Any]] | None = None
     placements: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     """Nodes that the plan will start: they take room on their hosts before they exist."""
@@ -41,6 +45,41 @@ class Work:
     """Whether nothing is left to do but to tell how what odysseyd does goes on."""
     watchers: list[asyncio.Queue[Mapping[str, Any] | None]] = field(default_factory=list)
     history: list[Mapping[str, Any]] = field(default_factory=list)
+
+    @property
+    def options(self) -> Mapping[str, Any]:
+        """The options of the call."""
+        options: Mapping[str, Any] = self.call.request.get("options", {})
+        return options
+
+    def workflow(self, planned: Plan, state: str, index: int) -> dict[str, Any]:
+        """What every answer begins with (schema ``workflow``)."""
+        trigger = self.trigger or {"kind": "call", "reason": self.call.request["SYSServiceID"]}
+        return {
+            "id": self.call.id, "state": state, "index": index, "trigger": {**trigger, "by": self.call.subject},
+            "plan": planned.to_json(),
+        }  # fmt: skip
+
+    async def watch(self, listener: Listener) -> Mapping[str, Any]:
+        """Pass progress on until the work ends; a watcher that leaves does not stop the work."""
+        queue: asyncio.Queue[Mapping[str, Any] | None] = asyncio.Queue(2 * PROGRESS_QUEUE + 1)
+        for message in self.history:
+            queue.put_nowait(message)
+        self.watchers.append(queue)
+        assert self.task is not None
+
+        async def forward() -> None:
+            while (message := await queue.get()) is not None:
+                await listener(message)
+
+        sender = asyncio.create_task(forward())
+        try:
+            return await asyncio.shield(self.task)
+        finally:
+            self.watchers.remove(queue)
+            queue.put_nowait(None)
+            await asyncio.wait([sender], timeout=_LAST_PROGRESS)
+            sender.cancel()
 
     def tell(self, message: Mapping[str, Any]) -> None:
         """Pass progress on to those who watch, and keep it for those who come later."""

@@ -23,6 +23,7 @@ from odyssey.model.naming import (
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, DRAINING, RUN, NetworkState, NodeState
+from odyssey.model.thresholds import Hold
 from odyssey.planning.balance import balanced, balanced_with
 from odyssey.planning.documents import neighbours, reachable, service_intent
 from odyssey.planning.operations import Draft, listed
@@ -36,6 +37,7 @@ from odyssey.planning.steps import (
     PlanOptions,
     PlanRefused,
     QuietStep,
+    Sequel,
     Step,
     TransactionStep,
     WatchStep,
@@ -52,6 +54,7 @@ class Builder:
     """The plan so far. `now` is the snapshot after the steps so far, `counts` the wanted nodes of each network.
 
     `left_out` tells for each network why the other hosts did not get its newest node, `notes` what people should know.
+    `holds` are stored with the counts, and `afterwards` is what is left to odysseyd.
     `reason` is told with each event of a node where nobody asked for the plan.
     """
 
@@ -59,6 +62,8 @@ class Builder:
         self.options = options
         self.now = snapshot
         self.counts: dict[str, int] = {}
+        self.holds: dict[str, Hold | None] = {}
+        self.afterwards: list[Sequel] = []
         self.left_out: dict[str, Mapping[str, str]] = {}
         self.notes = [f"{name} is left out, because it refused: {why}" for name, why in snapshot.avoid.items()]
         self.reason = ""
@@ -129,12 +134,12 @@ class Builder:
         self._transactions += 1
         self.now = after
 
-    def drain(self, nodes: Iterable[NodeState]) -> None:
+    def drain(self, nodes: Iterable[NodeState], *, yields: bool = False) -> None:
         """Append the wait for the connections of draining nodes."""
         draining = list(nodes)
         if draining:
             timeout = max(self.network(node.key).drain_timeout for node in draining)
-            self._steps.append(DrainStep(tuple((node.name, node.host) for node in draining), timeout))
+            self._steps.append(DrainStep(tuple((node.name, node.host) for node in draining), timeout, yields))
 
     def fetch(self, images: Iterable[Fetch | None]) -> None:
         """Let hosts get images before anything else: all at once, and where one cannot, nothing has changed yet."""
@@ -157,7 +162,7 @@ class Builder:
             count = self.counts.get(key, state.count)
             state_then = replace(
                 state, count=count, homes={**state.homes, **(homes or {}).get(key, {})},
-                returning=returning(self.now, after, replace(state, count=count)),
+                returning=returning(self.now, after, replace(state, count=count)), hold=self.holds.get(key, state.hold),
             )  # fmt: skip
             wanted = balanced(after, state_then)
             if wanted != state:
@@ -174,6 +179,8 @@ class Builder:
         state = self.now.networks[key]
         draft.change(network_document(key), None)
         draft.hold(f"network-id/{state.id}")
+        # A node that is being started would be left without its network: the plan waits for it, and is made anew.
+        draft.hold(*(node_document(node.name) for node in self.now.pending.values() if node.key == key))
         if state.homes:
             draft.change(homes_document(key), {"homes": dict(state.homes)})
         if key in self.now.rollouts:
@@ -233,7 +240,7 @@ class Builder:
             *crowded(self.now, self.left_out), *volume_notes(self._before, self.now),
         )  # fmt: skip
         steps = (*((FetchStep(tuple(self._fetches)),) if self._fetches else ()), *self._steps)
-        return Plan(self._before.index, steps, changes, frozenset(locks) | reserved, notes)
+        return Plan(self._before.index, steps, changes, frozenset(locks) | reserved, notes, tuple(self.afterwards))
 
     def _require_present(self) -> None:
         absent: dict[str, TransactionStep] = {}

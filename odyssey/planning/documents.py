@@ -68,7 +68,8 @@ def intent(platform: Platform, snapshot: Snapshot) -> dict[str, dict[str, Any]]:
 def service_intent(network: Network, service: ServiceAddress, state: NetworkState) -> dict[str, Any]:
     """The controller's document of a service address: who serves which slot, and which client where it matters."""
     pins = {"pins": dict(state.pins)} if state.pins else {}
-    return {"network": network.key, **service.addresses(), "slots": list(state.slots), **pins}
+    wakes = {"wakes": True} if network.wakes else {}
+    return {"network": network.key, **service.addresses(), "slots": list(state.slots), **pins, **wakes}
 
 
 def port_documents(ports: Iterable[L4Port]) -> list[dict[str, Any]]:

@@ -66,15 +66,17 @@ def shrink(builder: Builder, groups: Iterable[Sequence[Network]], target_of: Tar
     Nodes on hosts that are away are withdrawn, and retired once the host is back.
     """
     for networks in groups:
-        leaving = [node for network in networks for node in target_of(network).withdraw]
-        for batch in builder.batches(leaving):
-            turn(builder, batch, DRAINING)
-        gone = [builder.now.nodes[node.name] for node in leaving if builder.reachable(node)]
-        builder.notes += [
-            f"{node.name} is retired when {node.host} is back" for node in leaving if not builder.reachable(node)
-        ]
+        gone = withdraw(builder, [node for network in networks for node in target_of(network).withdraw])
         builder.drain(gone)
         retire(builder, gone)
+
+
+def withdraw(builder: Builder, nodes: Sequence[NodeState]) -> list[NodeState]:
+    """Let nodes drain; returns those of them that can be retired, because their hosts are there."""
+    for batch in builder.batches(nodes):
+        turn(builder, batch, DRAINING)
+    builder.notes += [f"{one.name} is retired when {one.host} is back" for one in nodes if not builder.reachable(one)]
+    return [builder.now.nodes[node.name] for node in nodes if builder.reachable(node)]
 
 
 def settle(builder: Builder, keys: Iterable[str], names: Container[str] | None = None) -> None:
@@ -149,7 +151,7 @@ def keep_standby(builder: Builder, networks: Iterable[Network]) -> None:
             continue
         standby = builder.now.standby(network.key)
         surplus += standby[network.scale.standby :]
-        missing = network.scale.standby - len(standby)
+        missing = network.scale.standby - len(standby) - builder.now.refilling(network.key)
         builder.expect(network, max(0, missing))
         wanted += [(builder.made(network.key), ordinal) for ordinal in fresh(builder.now, network, missing)]
     retire(builder, surplus)
@@ -168,6 +170,11 @@ def _replace(builder: Builder, sick: Sequence[NodeState]) -> None:
 
 def turn(builder: Builder, nodes: Sequence[NodeState], phase: str, *, tell: bool = True) -> None:
     """Let nodes that stand be admitted, or drain; those that drain are told, unless they hear nothing any more."""
+    builder.add(turning(builder, nodes, phase, tell=tell))
+
+
+def turning(builder: Builder, nodes: Sequence[NodeState], phase: str, *, tell: bool = True) -> Draft:
+    """The transaction of `turn`, for whoever has more to put into it."""
     verb, order, stage, topic = _TURNS[phase]
     draft = Draft(titled(verb, nodes), order)
     for node in nodes:
@@ -181,7 +188,7 @@ def turn(builder: Builder, nodes: Sequence[NodeState], phase: str, *, tell: bool
     builder.serve(draft, stage)
     leaving = {node.name for node in nodes} if phase == DRAINING and tell else set()
     builder.write_files(draft, builder.users(keys), leaving)
-    builder.add(draft)
+    return draft
 
 
 _TURNS = {

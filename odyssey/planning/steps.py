@@ -94,10 +94,15 @@ class TransactionStep:
 
 @dataclass(frozen=True, slots=True)
 class DrainStep:
-    """Wait until withdrawn nodes have no inbound connection, at most `timeout` seconds; `nodes` are (node, host)."""
+    """Wait until withdrawn nodes have no inbound connection, at most `timeout` seconds; `nodes` are (node, host).
+
+    Where it `yields`, nothing follows but that these nodes retire. Others may change the network meanwhile, so that is
+    planned anew then.
+    """
 
     nodes: tuple[tuple[str, str], ...]
     timeout: float
+    yields: bool = False
 
     @property
     def title(self) -> str:
@@ -247,6 +252,16 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True)
+class Sequel:
+    """What odysseyd does by itself after a plan, with `count` nodes of a network: `kind` is add, remove or refill."""
+
+    kind: str
+    network: str
+    count: int
+    title: str
+
+
+@dataclass(frozen=True, slots=True)
 class Plan:
     """Steps from the snapshot with this `index` to a goal; no step means that the goal is reached.
 
@@ -259,6 +274,7 @@ class Plan:
     changes: tuple[Change, ...]
     locks: frozenset[str]
     notes: tuple[str, ...] = ()
+    afterwards: tuple[Sequel, ...] = ()
 
     def ahead(self) -> Plan | None:
         """The first steps, where they change no state and may take hours: they need only locks of their own."""
@@ -292,10 +308,11 @@ class Plan:
         return placed
 
     def to_json(self) -> dict[str, Any]:
-        """The plan for people, as JSON: without the operations, which can be megabytes."""
+        """The plan as the schema ``workflow`` has it: without the operations, which can be megabytes."""
         return {
             "index": self.index,
             "steps": [step.summary() for step in self.steps],
+            "afterwards": [asdict(one) for one in self.afterwards],
             "changes": [asdict(change) for change in self.changes],
             "locks": sorted(self.locks),
             "notes": list(self.notes),

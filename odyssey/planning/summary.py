@@ -13,6 +13,7 @@ from odyssey.model.platform import Network
 from odyssey.model.revisions import CONTAINER
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, STANDBY, WEIGHT, NetworkState, NodeState
+from odyssey.model.thresholds import Hold
 from odyssey.planning.documents import intent
 from odyssey.planning.operations import listed
 from odyssey.planning.steps import Change
@@ -39,6 +40,7 @@ def _all(before: Snapshot, after: Snapshot) -> Iterator[Change]:
         lambda old, new: "document changed",
     )
     yield from _compare("network", _counts(before), _counts(after), _network_text, _network_change)
+    yield from _compare("scaling", _holds(before), _holds(after), str, lambda _, new: str(new), "by itself again")
     yield from _rollouts(before, after)
     yield from _compare("service", _services(before), _services(after), _service_text, _service_change)
     for kind, word in (("policy", "policy"), ("expose", "exposure"), ("reach", "reach")):
@@ -130,6 +132,10 @@ def _networks(snapshot: Snapshot) -> dict[str, tuple[Network, NetworkState]]:
     return {key: (network, state) for key, network, state in found if network is not None}
 
 
+def _holds(snapshot: Snapshot) -> dict[str, Hold]:
+    return {key: hold for key in snapshot.networks if (hold := snapshot.hold(key)) is not None}
+
+
 def _counts(snapshot: Snapshot) -> dict[str, tuple[Network, int]]:
     return {key: (network, state.count) for key, (network, state) in _networks(snapshot).items()}
 
@@ -189,6 +195,11 @@ _FIELDS: Mapping[str, Callable[[Network], Any]] = {
     "min": lambda network: network.scale.min,
     "max": lambda network: network.scale.max,
     "standby": lambda network: network.scale.standby,
+    "idle": lambda network: network.scale.idle,
+    "thresholds": lambda network: "; ".join(
+        f"{one} after {one.up_after:g} s up, {one.down_after:g} s down" for one in network.thresholds
+    ) or None,
+    "ratios": lambda network: dict(network.ratios),
     "health": lambda network: dict(network.health),
     "onChange": lambda network: network.on_change,
     "metrics": lambda network: network.metrics,

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from odyssey.model.faults import fault, network_path
-from odyssey.model.naming import free_ordinals, node_name, node_ordinal
+from odyssey.model.naming import free_ordinals, node_document, node_name, node_ordinal
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
@@ -81,10 +81,11 @@ def without_nodes(snapshot: Snapshot, network: Network, names: Collection[str], 
 
 
 def ready(snapshot: Snapshot, network: Network) -> tuple[NodeState, ...]:
-    """Standby nodes that can be admitted, as far as is known."""
+    """Standby nodes that can be admitted, as far as is known; last those that somebody works on."""
     rollout = snapshot.rollout(network.key)
     fit = (node for node in snapshot.standby(network.key) if not rollout.active or node.revision == rollout.safe)
-    return tuple(node for node in fit if snapshot.reachable(node.host) and snapshot.sick(node) is None)
+    well = (node for node in fit if snapshot.reachable(node.host) and snapshot.sick(node) is None)
+    return tuple(sorted(well, key=lambda node: node_document(node.name) in snapshot.reserved))
 
 
 def fresh(snapshot: Snapshot, network: Network, count: int) -> tuple[int, ...]:

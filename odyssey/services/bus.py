@@ -20,12 +20,14 @@ class Wish:
     """What a call wishes for, relative to a state that it does not know: `goal` makes it absolute.
 
     `goal` raises PlanRefused with every fault. `needs` is what the wish brings with it and hosts should be asked about;
-    `asks_switches` tells whether the plan depends on which switches are connected.
+    `asks_switches` tells whether the plan depends on which switches are connected. Where it is `prompt`, hosts are
+    asked only if the goal says so.
     """
 
     goal: Callable[[Snapshot], Goal]
     needs: Needs = field(default_factory=Needs)
     asks_switches: bool = False
+    prompt: bool = False
 
 
 def handle(call: Mapping[str, Any]) -> Wish:
@@ -46,4 +48,4 @@ def handle(call: Mapping[str, Any]) -> Wish:
             raise ServiceCallError(faults)
         if service.carries == "platform":
             needs = Needs.of(document["platform"], document["networks"].values())
-    return Wish(getattr(target, service.method), needs, service.asks_switches)
+    return Wish(getattr(target, service.method), needs, service.asks_switches, service.prompt)

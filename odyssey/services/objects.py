@@ -7,8 +7,11 @@ Each method makes an absolute goal of a call: "two more" becomes names, "remove 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from copy import deepcopy
+from dataclasses import asdict
+from datetime import UTC, datetime
 from typing import Any
 
 from odyssey.model.faults import fault
@@ -19,9 +22,12 @@ from odyssey.model.platform import Platform
 from odyssey.model.revisions import BAD, BY_HAND, PAUSED, UNDOING, Rollout
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, STANDBY
+from odyssey.model.thresholds import HOLD, Hold
 from odyssey.planning.choosing import completed
+from odyssey.planning.counts import applied
 from odyssey.planning.goals import (
     ApplyGoal,
+    AutoGoal,
     EnsureAbsent,
     EnsureNodes,
     HomeGoal,
@@ -93,7 +99,8 @@ class Network(ServiceClass):
     above = System
     name: str
     document: Mapping[str, Any]
-    count: int
+    count: int | None
+    hold: float | str | None
     revision: int | None
 
     @property
@@ -133,11 +140,17 @@ class Network(ServiceClass):
         del document["networks"][self.name]
         return _apply(document, snapshot, follow=frozenset())
 
-    @service("scaleNetwork")
-    def scale(self, snapshot: Snapshot) -> ScaleGoal:
-        """The network gets `count` admitted nodes."""
-        _in_scale(self.existing(snapshot), self.count, self.count, f"{_NETWORK}.count")
-        return ScaleGoal(self.platform, self.name, self.count)
+    @service("scaleNetwork", prompt=True)
+    def scale(self, snapshot: Snapshot) -> ScaleGoal | AutoGoal:
+        """The network gets `count` admitted nodes, and thresholds leave that alone for `hold` seconds."""
+        network = self.existing(snapshot)
+        if self.hold is not None and not snapshot.platforms[self.platform].automatic(network):
+            expected = "a network with thresholds: this one keeps its count without a hold"
+            raise PlanRefused(fault(f"{_NETWORK}.name", network.key, expected))
+        if self.count is None:
+            return AutoGoal(self.platform, self.name)
+        _in_scale(network, self.count, self.count, f"{_NETWORK}.count")
+        return ScaleGoal(self.platform, self.name, self.count, hold=_hold(snapshot, network, self.hold))
 
     @service("pauseRollout")
     def pause(self, snapshot: Snapshot) -> RolloutGoal:
@@ -200,7 +213,7 @@ class Node(ServiceClass):
     weight: int
     host: str
 
-    @service("addNode")
+    @service("addNode", prompt=True)
     def add(self, snapshot: Snapshot) -> EnsureNodes:
         """`count` nodes more, or the one called `name`."""
         network = self.parent_object.existing(snapshot)
@@ -212,9 +225,9 @@ class Node(ServiceClass):
         admitted = {node.name for node in snapshot.admitted(network.key)}
         count = snapshot.networks[network.key].count + len(set(names) - admitted)
         _in_scale(network, count, self.count or 1, f"{_NODE}.count")
-        return EnsureNodes(network.platform, network.name, names, count)
+        return EnsureNodes(network.platform, network.name, names, count, hold=_hold(snapshot, network))
 
-    @service("removeNode")
+    @service("removeNode", prompt=True)
     def remove(self, snapshot: Snapshot) -> EnsureAbsent:
         """The `count` highest ordinals go, or those called `name`."""
         network = self.parent_object.existing(snapshot)
@@ -227,7 +240,7 @@ class Node(ServiceClass):
             revision = snapshot.rollout(network.key).wanted  # those that would go anyway go first
             last = sorted(snapshot.admitted(network.key), key=lambda node: (node.revision != revision, node.ordinal))
             gone = tuple(node.name for node in last[-count:])
-            return EnsureAbsent(network.platform, network.name, gone, wanted - count)
+            return EnsureAbsent(network.platform, network.name, gone, wanted - count, hold=_hold(snapshot, network))
         standby = {node.name for node in snapshot.standby(network.key) if node.host in snapshot.present}
         for name in names:
             if name in standby:
@@ -238,7 +251,7 @@ class Node(ServiceClass):
                 raise PlanRefused(fault(f"{_NODE}.name", name, expected))
         if going := len(set(admitted) & set(names)):
             _in_scale(network, wanted - going, len(names), f"{_NODE}.name")
-        return EnsureAbsent(network.platform, network.name, names, wanted - going)
+        return EnsureAbsent(network.platform, network.name, names, wanted - going, hold=_hold(snapshot, network))
 
     @service("weighNode")
     def weigh(self, snapshot: Snapshot) -> WeighGoal:
@@ -361,14 +374,19 @@ def _apply(document: Mapping[str, Any], snapshot: Snapshot, follow: frozenset[st
     What the document leaves to Odyssey is chosen here: a goal is absolute.
     """
     document = completed(document, snapshot)
-    platform = Platform.parse(document)
-    counts = {}
-    for name, network in platform.networks.items():
-        state = snapshot.networks.get(network.key)
-        current = network.scale.min if state is None else network.scale.clamp(state.count)
-        wanted = network.scale.count if name in follow else None
-        counts[name] = current if wanted is None else wanted
-    return ApplyGoal(document, counts)
+    return ApplyGoal(document, applied(Platform.parse(document), snapshot, follow))
+
+
+def _hold(snapshot: Snapshot, network: NetworkDefinition, seconds: float | str | None = None) -> dict[str, Any] | None:
+    """The hold of a count that somebody sets; without `seconds` the usual one, or a longer one that stands."""
+    if seconds == 0 or not snapshot.platforms[network.platform].automatic(network):
+        return None
+    if isinstance(seconds, str):
+        return asdict(Hold(None, snapshot.asker))
+    end, standing = snapshot.time + (seconds or HOLD), snapshot.hold(network.key)
+    if seconds is None and standing is not None and standing.lasts(end):
+        return asdict(standing)
+    return asdict(Hold(f"{datetime.fromtimestamp(math.ceil(end), UTC):%Y-%m-%dT%H:%M:%SZ}", snapshot.asker))
 
 
 def _in_scale(network: NetworkDefinition, count: int, asked: int, path: str) -> None:

@@ -21,7 +21,8 @@ class ServiceMethod:
 
     `carries` is the schema of the document that the call brings with it, None if it brings none; the class gives that
     document by `carried()`, as its author knows it. `asks_switches` tells whether the goal depends on which switches
-    are connected: only then the controller is asked before.
+    are connected: only then the controller is asked before. One that is `prompt` makes its goal without the
+    `holdings` of hosts, which are asked only if the goal says so.
     """
 
     id: str
@@ -29,9 +30,12 @@ class ServiceMethod:
     method: str = ""
     carries: str | None = None
     asks_switches: bool = False
+    prompt: bool = False
 
 
-def service(call: str, *, carries: str | None = None, asks_switches: bool = False) -> Callable[[Method], Method]:
+def service(
+    call: str, *, carries: str | None = None, asks_switches: bool = False, prompt: bool = False
+) -> Callable[[Method], Method]:
     """Let the service call `call` run a method, which makes an absolute goal of what the call wishes for.
 
     The method is pure: it takes the state as it is then, and may run again on a later one. It raises PlanRefused with
@@ -39,7 +43,7 @@ def service(call: str, *, carries: str | None = None, asks_switches: bool = Fals
     """
 
     def register(method: Method) -> Method:
-        found = ServiceMethod(call, method=method.__name__, carries=carries, asks_switches=asks_switches)
+        found = ServiceMethod(call, method=method.__name__, carries=carries, asks_switches=asks_switches, prompt=prompt)
         method.service = found  # type: ignore[attr-defined]
         return method
 

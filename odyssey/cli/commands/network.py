@@ -12,6 +12,7 @@ from odyssey.cli.commands.node import NODE_COLUMNS
 from odyssey.cli.completion import known_names
 from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.names import find_network
+from odyssey.cli.parameters import duration
 from odyssey.cli.submit import CallOptions, call_options, carry_out, new_volume_option
 from odyssey.cli.table import Column
 from rdmp.texts import similar
@@ -56,17 +57,33 @@ def show(app: App, network_name: str) -> None:
         raise Failure(f"there is no network {platform}/{name} (odysseyctl network ls){meant}", Exit.REFUSED)
     nodes = app.ask("node.list", {"platform": platform, "network": name})["nodes"]
     app.out.answer({**found, "nodes": nodes})
+    if hold := found.get("hold"):
+        found["hold"] = f"by {hold['by']} until {hold['until'] or 'somebody says --auto'}"
     app.out.fields(found)
     app.out.table(NODE_COLUMNS, nodes, "no nodes", "Nodes")
 
 
+def _hold(context: click.Context, parameter: click.Parameter, value: str | None) -> float | str | None:
+    return value if value is None or value == "forever" else duration(context, parameter, value)
+
+
 @network.command()
 @click.argument("network_name", metavar="NETWORK", shell_complete=known_names("network"))
-@click.argument("count", type=click.IntRange(min=0))
+@click.argument("count", type=click.IntRange(min=0), required=False)
+@click.option("--hold", callback=_hold, metavar="TIME", help="How long COUNT stands: 90s, 2h, forever (default: 10m).")
+@click.option("--auto", is_flag=True, help="End a hold: thresholds decide again.")
 @new_volume_option
 @call_options
-def scale(app: App, /, network_name: str, count: int, **options: Any) -> None:
-    """Bring NETWORK to COUNT admitted nodes, and wait until it is there."""
+def scale(
+    app: App, /, network_name: str, count: int | None, hold: float | str | None, auto: bool, **options: Any
+) -> None:
+    """Bring NETWORK to COUNT admitted nodes, and wait until it is there.
+
+    One that scales by itself is held at COUNT for a while.
+    """
+    if (count is None and not auto) or (auto and hold is not None):
+        raise click.UsageError("say COUNT, with or without --hold; or --auto")
     platform, name = find_network(app, network_name)
-    system = {"platform": platform, "Network": {"name": name, "count": count}}
+    said = {"name": name, "count": count, "hold": 0 if auto else hold}
+    system = {"platform": platform, "Network": {key: value for key, value in said.items() if value is not None}}
     carry_out(app, "scaleNetwork", system, CallOptions(**options))

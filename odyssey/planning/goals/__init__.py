@@ -9,7 +9,7 @@ from odyssey.planning.goals.hosts import FenceGoal, HostGoal, LoseHostGoal, Rele
 from odyssey.planning.goals.inventory import InventoryGoal
 from odyssey.planning.goals.maintenance import MaintenanceGoal
 from odyssey.planning.goals.moves import AdmitGoal, RetireGoal, StartGoal, TaskGoal, TellGoal, WithdrawGoal
-from odyssey.planning.goals.nodes import EnsureAbsent, EnsureNodes, ScaleGoal, WeighGoal
+from odyssey.planning.goals.nodes import AutoGoal, CountGoal, EnsureAbsent, EnsureNodes, ScaleGoal, WeighGoal
 from odyssey.planning.goals.platform import ApplyGoal, RemovePlatformGoal
 from odyssey.planning.goals.rollouts import RestartGoal, RevisionGoal, RolloutGoal
 from odyssey.planning.goals.runs import RunGoal
@@ -19,6 +19,8 @@ from odyssey.planning.goals.volumes import NoVolumesGoal
 __all__ = [
     "AdmitGoal",
     "ApplyGoal",
+    "AutoGoal",
+    "CountGoal",
     "EnsureAbsent",
     "EnsureNodes",
     "FenceGoal",

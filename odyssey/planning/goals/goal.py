@@ -32,6 +32,10 @@ class Goal(ABC):
         Raises PlanRefused with every fault.
         """
 
+    def asks_hosts(self, snapshot: Snapshot) -> bool:
+        """Whether its plan needs the `holdings` that `snapshot` lacks."""
+        return self.places
+
     def undone(self, before: Snapshot) -> Goal | None:
         """The goal that restores what this one began to change from `before`; None where nothing can lead back."""
         return None

@@ -138,4 +138,4 @@ class HomeGoal(NetworkGoal):
 
     def undone(self, before: Snapshot) -> Goal:
         names = tuple(self.admitted(before) & {self.node})
-        return EnsureNodes(self.platform, self.network, names, self.wanted(before))
+        return EnsureNodes(self.platform, self.network, names, self.wanted(before), hold=self.held(before))

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from odyssey.model.naming import network_document, network_key, node_ordinal
+from odyssey.model.naming import network_document, network_key, node_ordinal, platform_document
 from odyssey.model.platform import Network
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NodeState
 from odyssey.planning.builder import Builder, titled
@@ -63,7 +63,8 @@ class StartGoal(MoveGoal):
         ordinals = (node_ordinal(self.platform, self.network, name) for name in new)
         if wanted := [(network, ordinal) for ordinal in ordinals if ordinal is not None]:
             start(builder, Allocator(builder.now), wanted, STANDBY)
-        return ()
+        # Whoever changes the platform just now does not know of this node, and may remove its network.
+        return builder.now.reserved & {platform_document(self.platform)}
 
 
 @dataclass(frozen=True)

@@ -4,16 +4,20 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any
 
 from odyssey.model.faults import fault
-from odyssey.model.naming import network_document, network_key
+from odyssey.model.naming import network_document, network_key, node_document
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
+from odyssey.model.state import ADMITTED
+from odyssey.model.thresholds import Hold
 from odyssey.planning.builder import Builder, store_node
+from odyssey.planning.counts import carriers, sequels
 from odyssey.planning.goals.goal import Goal
-from odyssey.planning.nodes import grow, keep_standby, settle, shrink
+from odyssey.planning.nodes import grow, retire, settle, turning, withdraw
 from odyssey.planning.operations import ADD, Draft
 from odyssey.planning.steps import PlanRefused
 from odyssey.planning.targets import Target, to_count, with_nodes, without_nodes
@@ -45,31 +49,57 @@ class NetworkGoal(Goal):
         state = snapshot.networks.get(network_key(self.platform, self.network))
         return state.count if state is not None else 0
 
+    def held(self, snapshot: Snapshot) -> Mapping[str, Any] | None:
+        """The hold that the network has in a snapshot."""
+        hold = snapshot.hold(network_key(self.platform, self.network))
+        return asdict(hold) if hold is not None else None
+
 
 @dataclass(frozen=True)
 class ResizeGoal(NetworkGoal):
-    """Base of the goals that say which nodes of a network are admitted."""
+    """Base of the goals that say which nodes of a network are admitted.
+
+    `hold` (``until``, ``by``) keeps thresholds from changing that. Standby nodes are refilled by odysseyd afterwards,
+    and a drain holds only its nodes: whoever wants more nodes next waits for neither.
+    """
+
+    hold: Mapping[str, Any] | None = field(default=None, kw_only=True)
 
     @abstractmethod
     def target(self, snapshot: Snapshot, network: Network) -> Target:
         """What the network lacks, and what it has too much of."""
 
+    def asks_hosts(self, snapshot: Snapshot) -> bool:
+        network = self.existing(snapshot)
+        if network.stateful or any(node.name in self.named() for node in snapshot.draining(network.key)):
+            return True
+        target = self.target(snapshot, network)
+        return bool(target.start or carriers(snapshot, network, target.count))
+
     def plan(self, builder: Builder) -> Iterable[str]:
         network = self.existing(builder.now)
-        users = builder.now.dependents(network.key)
         settle(builder, [network.key], self.named())
-        count = self.target(builder.now, network).count
-        builder.counts = {network.key: count}
-        groups: Sequence[Sequence[Network]] = [[network]]
-        grow(builder, groups, lambda item: self.target(builder.now, item))
-        shrink(builder, groups, lambda item: self.target(builder.now, item))
-        settle(builder, [network.key])  # last, so that nobody waits for connections who wants more nodes
-        if builder.now.networks[network.key].count != count:
-            draft = Draft(f"set the count of {network.key}", ADD)
-            builder.recount(draft, [network.key])
+        key, count = network.key, self.target(builder.now, network).count
+        grows = count > len(builder.now.admitted(key))
+        if grows and network.stateful:  # the data of those that still leave has to come back
+            settle(builder, [key])
+        first = carriers(builder.now, network, count)
+        builder.counts, builder.holds = {**first, key: count}, {key: Hold(**self.hold) if self.hold else None}
+        tiers = [[builder.network(other)] for other in first]
+        grow(builder, tiers, lambda other: to_count(builder.now, other, first[other.key]))
+        grow(builder, [[network]], lambda _: self.target(builder.now, network))
+        withdraw(builder, self.target(builder.now, network).withdraw)
+        draft = Draft(f"set the count of {key}", ADD)
+        builder.recount(draft, builder.counts)
+        if draft.changes:
             builder.add(draft)
-        keep_standby(builder, [network])
-        return map(network_document, (network.key, *users))
+        if not grows:
+            mine = (node for node in builder.now.draining(key) if node_document(node.name) not in builder.now.reserved)
+            leaving = list(filter(builder.reachable, mine))
+            builder.drain(leaving, yields=True)
+            retire(builder, leaving)
+        builder.afterwards += sequels(builder.now, network)
+        return map(network_document, {*builder.counts, *builder.users(builder.counts)})
 
     def named(self) -> tuple[str, ...]:
         """The nodes that shall be admitted under their names: one that still leaves has to be gone before."""
@@ -87,7 +117,7 @@ class ScaleGoal(ResizeGoal):
         return to_count(snapshot, network, self.count)
 
     def undone(self, before: Snapshot) -> Goal:
-        return replace(self, count=self.wanted(before))
+        return replace(self, count=self.wanted(before), hold=self.held(before))
 
 
 @dataclass(frozen=True)
@@ -107,7 +137,7 @@ class EnsureNodes(ResizeGoal):
 
     def undone(self, before: Snapshot) -> Goal:
         names = tuple(name for name in self.nodes if name not in self.admitted(before))
-        return EnsureAbsent(self.platform, self.network, names, self.wanted(before))
+        return EnsureAbsent(self.platform, self.network, names, self.wanted(before), hold=self.held(before))
 
 
 @dataclass(frozen=True)
@@ -125,7 +155,57 @@ class EnsureAbsent(ResizeGoal):
     def undone(self, before: Snapshot) -> Goal:
         """Nodes come back under their names, but as new containers."""
         names = tuple(name for name in self.nodes if name in self.admitted(before))
-        return EnsureNodes(self.platform, self.network, names, self.wanted(before))
+        return EnsureNodes(self.platform, self.network, names, self.wanted(before), hold=self.held(before))
+
+
+@dataclass(frozen=True)
+class CountGoal(NetworkGoal):
+    """A network whose count `was` so has `count`, unless somebody has changed or held it since.
+
+    It is one transaction, which admits the standby nodes that are ready. All that takes time is left to the mover.
+    """
+
+    kind = "count"
+    places = False
+    was: int
+    count: int
+    reason: str
+
+    def plan(self, builder: Builder) -> Iterable[str]:
+        now, network = builder.now, self.existing(builder.now)
+        key, count = network.key, network.scale.clamp(self.count)
+        if self.wanted(now) != self.was or now.hold(key) is not None:
+            return ()
+        builder.reason, builder.counts, builder.holds = self.reason, {key: count}, {key: None}
+        returning = network.stateful and (now.draining(key) or now.networks[key].returning)  # those come first
+        ready = () if returning else to_count(now, network, count).promote
+        if nodes := [node for node in ready if node_document(node.name) not in now.reserved]:
+            draft = turning(builder, nodes, ADMITTED)
+        else:
+            draft = Draft(f"set the count of {key}", ADD)
+            builder.recount(draft, [key])
+        change = {"from": self.was, "to": count, "reason": self.reason}
+        draft.event("network.scaled", platform=self.platform, network=self.network, **change)
+        builder.add(draft)
+        builder.afterwards += sequels(builder.now, network)
+        return ()
+
+
+@dataclass(frozen=True)
+class AutoGoal(NetworkGoal):
+    """A network has no hold."""
+
+    kind = "auto"
+    places = False
+
+    def plan(self, builder: Builder) -> Iterable[str]:
+        key = self.existing(builder.now).key
+        if builder.now.hold(key) is not None:
+            builder.holds = {key: None}
+            draft = Draft(f"end the hold of {key}", ADD)
+            builder.recount(draft, [key])
+            builder.add(draft)
+        return {network_document(key)}
 
 
 @dataclass(frozen=True)

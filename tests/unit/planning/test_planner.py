@@ -98,14 +98,14 @@ def test_a_starting_node_is_dark_until_it_is_admitted() -> None:
     assert step.deadline == 60 + 60
 
 
-def test_scaling_up_admits_the_standby_node_first_and_refills_it_last() -> None:
+def test_scaling_up_admits_the_standby_node_first_and_leaves_the_refill_to_odysseyd() -> None:
     world = running()
     made = world.wish(scale_network("shop", "app", 6))
     assert titles(made.steps) == [
         "admit standby shop-app-3",
         "start shop-app-4, shop-app-5, shop-app-6",
-        "start standby shop-app-7",
     ]
+    assert [sequel.title for sequel in made.afterwards] == ["start 1 standby node of shop/app"]
     promotion = made.steps[0]
     assert isinstance(promotion, TransactionStep)
     agents = {name: item for name, item in promotion.participants.items() if name != "controller"}
@@ -174,7 +174,7 @@ def test_nobody_who_wants_more_nodes_waits_for_one_that_still_leaves() -> None:
     world.wish(scale_network("shop", "app", 4))
     world.carry_out(plan(world.state, ScaleGoal("shop", "app", 3)).steps[0])
     made = titles(plan(world.state, ScaleGoal("shop", "app", 4)).steps)
-    assert made[0] == "admit standby shop-app-5" and made[1:3] == ["drain shop-app-4", "retire shop-app-4"]
+    assert made == ["admit standby shop-app-5"]
     named = titles(plan(world.state, EnsureNodes("shop", "app", ("shop-app-4",))).steps)
     assert named[:3] == ["drain shop-app-4", "retire shop-app-4", "start shop-app-4"], "its name has to be free"
     alone = plan(world.state, retired("shop-app-4"))
@@ -229,7 +229,7 @@ def test_a_standby_node_of_a_lost_host_is_replaced_when_it_is_removed() -> None:
         remove_nodes("shop", "app", names=(lost.name,)).goal(world.state)
     world.state = replace(world.state, present=world.state.present - {lost.host, world.state.nodes["shop-db-1"].host})
     made = world.wish(remove_nodes("shop", "app", names=(lost.name,)))
-    assert titles(made.steps) == [f"withdraw {lost.name}", "start standby shop-app-4"]
+    assert titles(made.steps) == [f"withdraw {lost.name}"] and made.afterwards[0].kind == "refill"
     assert world.state.networks["shop/app"].count == 2
 
 
@@ -404,7 +404,7 @@ def test_document_changes_are_those_of_the_whole_plan() -> None:
     assert changes == {"binding/shop-app-6": None}
     grown = plan(world.state, ScaleGoal("shop", "app", 8)).document_changes(CONTROLLER)
     assert {key: item and item["phase"] for key, item in grown.items()} == {
-        "binding/shop-app-7": "admitted", "binding/shop-app-8": "admitted", "binding/shop-app-9": "standby",
+        "binding/shop-app-7": "admitted", "binding/shop-app-8": "admitted",
     }  # fmt: skip
 
 

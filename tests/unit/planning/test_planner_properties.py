@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from odyssey.model import Snapshot
-from odyssey.planning.goals import Goal, plan
+from odyssey.planning.goals import ApplyGoal, Goal, plan
 from odyssey.planning.steps import (
     CopyStep,
     DrainStep,
@@ -172,7 +172,9 @@ def test_every_step_keeps_what_must_be_true(data: st.DataObject) -> None:
             definition = world.state.network(key)
             assert definition is not None
             assert len(world.state.admitted(key)) == network_state.count
-            assert len(world.state.standby(key)) == definition.scale.standby
+            missing = definition.scale.standby - len(world.state.standby(key))
+            applied = isinstance(goal, ApplyGoal) and goal.platform == definition.platform
+            assert missing == 0 if applied else missing >= 0
             assert not world.state.draining(key)
 
 

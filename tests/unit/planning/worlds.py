@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from copy import deepcopy
 from dataclasses import replace
 from ipaddress import IPv4Address
@@ -21,7 +22,7 @@ from odyssey.model.ipam import address6_of
 from odyssey.model.naming import CONTROLLER
 from odyssey.model.profiles import PROFILES
 from odyssey.planning.documents import neighbours, reachable, whole_intent
-from odyssey.planning.goals import Goal, plan
+from odyssey.planning.goals import Goal, StartGoal, plan
 from odyssey.planning.steps import (
     CopyStep,
     DrainStep,
@@ -33,6 +34,7 @@ from odyssey.planning.steps import (
     Step,
     WatchStep,
 )
+from odyssey.planning.targets import fresh, names_of
 from odyssey.services import Wish
 from tests.unit.planning.wishes import apply_platform
 
@@ -163,15 +165,22 @@ class World:
 
     def wish(self, wish: Wish, options: PlanOptions | None = None) -> Plan:
         """Resolve, plan and carry out."""
-        goal = wish.goal(self.state)
-        made = plan(self.state, goal, options)
-        for step in made.steps:
-            self.carry_out(step)
+        made = self.reach(wish.goal(self.state), options)
+        self.refill(made)
         return made
+
+    def refill(self, made: Plan) -> None:
+        """Start the standby nodes that a plan leaves to odysseyd, where there is room."""
+        for sequel in made.afterwards:
+            if sequel.kind == "refill" and (one := self.state.made(sequel.network)) is not None:
+                names = names_of(one, fresh(self.state, one, sequel.count))
+                with suppress(PlanRefused):
+                    self.reach(StartGoal(one.platform, one.name, names, "refill", one.revision))
 
     def reach(self, goal: Goal, options: PlanOptions | None = None) -> Plan:
         """Plan and carry out."""
         made = plan(self.state, goal, options)
+        schemas.check("workflow#/properties/plan", made.to_json())
         for step in made.steps:
             self.carry_out(step)
         return made

@@ -17,7 +17,7 @@ from tests.unit.planning.worlds import ROOT, Json, inventory, network, opening, 
 METHODS = tuple(name for name in schemas.names() if name.endswith("-methods"))
 OURS = (
     "platform", "inventory", "service-call", "event", "netconf-operation", "agent-answers", *METHODS,
-    "scaling-event",
+    "scaling-event", "thresholds", "workflow",
 )  # fmt: skip
 
 OPEN = {"event": ("#/$defs/",), "controller-methods": ("#/$defs/nic", "#/$defs/lldp"), "agent-answers": ("#",)}

@@ -1,0 +1,201 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""How many nodes a network shall have. Pure: a snapshot, the load and the last result in, the next result out.
+
+One rule, without cooldown or tolerance: grow to the smallest recommendation of the last `upAfter` seconds, shrink to
+the largest of the last `downAfter`; of several recommendations the largest counts. docs/scaling.md has the table.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from odyssey.deciding.recommendations import STALE, Demand, Load, Recommendation, of_connections, of_threshold
+from odyssey.model.platform import Network
+from odyssey.model.snapshot import Snapshot
+from odyssey.model.thresholds import DOWN_AFTER
+from odyssey.planning.counts import users_first
+from rdmp.texts import plural
+
+
+@dataclass(frozen=True, slots=True)
+class Window:
+    """The history of one rule up to `now`: when it `last` asked for each number of nodes, and when it was last `blind`.
+
+    That is all which a smallest and a largest value need, however long the window is and however often it is looked.
+    """
+
+    newest: Recommendation
+    now: float
+    last: Mapping[int, float] = field(default_factory=dict)
+    blind: float = -math.inf
+
+    @classmethod
+    def after(cls, before: Window | None, newest: Recommendation, now: float) -> Window:
+        """The history with one more recommendation. While nobody looked, a measured value may have been anything."""
+        if before is None or now - before.now > STALE:
+            blind = -math.inf if newest.trigger == "atLeast" else now
+            return cls(newest, now, {**(before.last if before else {}), 0: now}, blind)
+        begin = now - max(newest.up_after, newest.down_after)
+        last = {nodes: at for nodes, at in before.last.items() if at > begin} | {before.newest.nodes: now}
+        return cls(newest, now, last, now if newest.blind or before.newest.blind else before.blind)
+
+    def _asked(self, seconds: float) -> list[int]:
+        return [self.newest.nodes, *(nodes for nodes, at in self.last.items() if at > self.now - seconds)]
+
+    @property
+    def least(self) -> int:
+        """The nodes that it asked for during all of `upAfter`."""
+        return min(self._asked(self.newest.up_after))
+
+    @property
+    def most(self) -> int:
+        """The most nodes that it asked for during `downAfter`."""
+        return max(self._asked(self.newest.down_after))
+
+    def keeps(self, count: int) -> float:
+        """For how many more seconds it keeps a network from having fewer than `count` nodes, if nothing changes."""
+        moments = [self.blind, *(at for nodes, at in self.last.items() if nodes >= count)]
+        return max(moments) + self.newest.down_after - self.now
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """What is thought of a network: it has the count `was`, and shall have `count`, for a `reason`.
+
+    `trigger` is the kind of rule that decided. `limit` tells what keeps it from the nodes that are `wanted`, empty if
+    nothing does. `grown` is when its count last rose, and `seen` when all of its values were last known.
+    """
+
+    was: int
+    count: int
+    windows: tuple[Window, ...]
+    grown: float
+    seen: float
+    reason: str = ""
+    trigger: str = ""
+    limit: str = ""
+
+    @property
+    def wanted(self) -> int:
+        """The most nodes that a rule asks for now, before windows, `min` and `max`."""
+        return max(window.newest.nodes for window in self.windows)
+
+    @property
+    def rising(self) -> bool:
+        """Whether a rule asks for more nodes, and has not done so for `upAfter` yet."""
+        return any(window.newest.nodes > max(window.least, self.was) for window in self.windows)
+
+    @property
+    def age(self) -> float:
+        """Seconds since all of its values were known."""
+        return self.windows[0].now - self.seen
+
+
+def scale(state: Snapshot, load: Load, before: Mapping[str, Standing], time: float) -> dict[str, Standing]:
+    """The standing of every network that scales by itself; `time`, in seconds since 1970, is for holds."""
+    found: dict[str, Standing] = {}
+    counts = {key: network.count for key, network in state.networks.items()}
+    wishes = dict(counts)
+    for platform in state.platforms.values():
+        for network in filter(platform.automatic, users_first(platform)):
+            key, hold = network.key, state.networks[network.key].hold
+            asked = list(_recommendations(network, state, load, wishes))
+            standing = _remembered(before.get(key), counts[key], asked, load.now)
+            if hold is not None and hold.lasts(time):
+                found[key] = replace(standing, reason=str(hold))
+                continue
+            standing = _grown(network, standing) or _shrunk(network, standing, load.now)
+            wishes[key] = max(standing.count, standing.was)
+            found[key] = _carried(network, standing, state, counts)
+            counts[key] = max(found[key].count, standing.was)
+    return found
+
+
+def _recommendations(
+    network: Network, state: Snapshot, load: Load, wishes: Mapping[str, int]
+) -> Iterator[Recommendation]:
+    down = max((one.down_after for one in network.thresholds), default=DOWN_AFTER)
+    yield from (of_threshold(one, network, state, load) for one in network.thresholds)
+    if network.wakes:
+        yield of_connections(network, state, load)
+    if network.thresholds:
+        floor = max(load.demands.get(network.key, Demand()).at_least.values(), default=0)
+        yield Recommendation("an event with atLeast", "atLeast", floor, None, 0, down)
+    platform = state.platforms[network.platform]
+    if users := platform.carried(network.key):
+        # With their standby nodes, so that an admission never waits for a database.
+        needed = platform.needed(network.key, wishes, standby=True)
+        rule = f"the ratio of {', '.join(user.key for user in users)}"
+        yield Recommendation(rule, "ratio", max(needed, network.scale.count or 0), None, 0, down)
+
+
+def _remembered(before: Standing | None, count: int, asked: Sequence[Recommendation], now: float) -> Standing:
+    """A standing that changes nothing, with the history so far. A rule that was changed begins anew."""
+
+    def name(one: Recommendation) -> object:
+        return one.rule, one.up_after, one.down_after
+
+    old = {name(window.newest): window for window in before.windows} if before is not None else {}
+    windows = tuple(Window.after(old.get(name(one)), one, now) for one in asked)
+    if before is None:
+        return Standing(count, count, windows, now, now)
+    seen = before.seen if any(one.blind for one in asked) else now
+    return Standing(count, count, windows, now if count > before.was else before.grown, seen)
+
+
+def _asks(one: Recommendation, nodes: int) -> str:
+    value = f" is at {one.value:.4g} and" if one.value is not None else ""
+    return f"{one.rule}{value} asks for {plural(nodes, 'node')}"
+
+
+def _grown(network: Network, standing: Standing) -> Standing | None:
+    """The standing of a network that needs more nodes; None if it does not."""
+    window, most = max(standing.windows, key=lambda one: one.least), network.scale.max
+    if window.least <= standing.was:
+        return None
+    limit = f"scale.max is {most}" if window.least > most else ""
+    reason, trigger = _asks(window.newest, window.least), window.newest.trigger
+    return replace(standing, count=min(window.least, most), reason=reason, trigger=trigger, limit=limit)
+
+
+def _shrunk(network: Network, standing: Standing, now: float) -> Standing:
+    """The standing of a network that has enough nodes."""
+    count, windows, least = standing.was, standing.windows, network.scale.min
+    if network.wakes and count <= 1:  # of the last node, what it does by itself does not count
+        windows = tuple(one for one in windows if one.newest.trigger != "threshold")
+    elif network.wakes:
+        windows, least = tuple(one for one in windows if one.newest.trigger != "connection"), 1
+    first = max((one.newest for one in windows), key=lambda one: one.nodes)
+    reason = _asks(first, first.nodes) if first.nodes or first.trigger != "connection" else "nobody is connected"
+    wait = max(one.keeps(count) for one in windows)
+    wait = max(wait, standing.grown + min(one.newest.down_after for one in windows) - now)
+    if blind := next((one.newest.blind for one in windows if one.newest.blind), ""):
+        reason = f"it does not shrink blind: {blind}"
+    elif first.nodes > count:
+        reason += f"; it grows once that has lasted {first.up_after:g} s"
+    elif first.nodes < count and count > least and wait > 0:
+        reason += f"; it shrinks in {math.ceil(wait)} s if that lasts"
+    elif first.nodes < count and count > least:
+        window = max(windows, key=lambda one: one.most)
+        asked = f"no rule asked for more than {plural(window.most, 'node')} in {window.newest.down_after:g} s"
+        return replace(standing, count=max(window.most, least), reason=f"{reason}; {asked}", trigger=first.trigger)
+    elif first.nodes < count:
+        reason += f"; scale.min is {least}"
+    return replace(standing, reason=reason)
+
+
+def _carried(network: Network, standing: Standing, state: Snapshot, counts: Mapping[str, int]) -> Standing:
+    """The same with no more new nodes than those which serve in its dependencies can carry."""
+    platform = state.platforms[network.platform]
+    for key in network.ratios:
+        serving, count = min(len(state.admitted(key)), counts[key]), standing.count
+        needed = platform.needed(key, {**counts, network.key: count})
+        while count > standing.was and platform.needed(key, {**counts, network.key: count}) > serving:
+            count -= 1
+        if count < standing.count and (other := state.network(key)) is not None:
+            most = ", which is its scale.max" if serving >= other.scale.max else ""
+            limit = f"that needs {plural(needed, 'node')} of {key}; it has {serving}{most}"
+            standing = replace(standing, count=count, limit=limit)
+    return standing

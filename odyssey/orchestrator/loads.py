@@ -1,0 +1,152 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What agents measure and what others publish, kept in memory for `odyssey.deciding.scaling`."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+import schemas
+from odyssey.deciding.recommendations import Demand, Report
+from odyssey.model.thresholds import APP, EVENT
+from odyssey.orchestrator.questions import Questions
+from odyssey.state.view import StateView
+from rdmp.events import Event, EventLog, matches
+from rdmp.hub import Hub
+from rdmp.rpc import RpcError
+
+_log = logging.getLogger(__name__)
+Watch = Mapping[str, Mapping[str, float]]
+"""By network, the metrics that are wanted, each with its deadband."""
+CALL_SECONDS = 3600.0
+"""How long one call `load` stays open."""
+AGAIN = 1.0
+"""Seconds until an agent is called again that did not answer."""
+_SCALING = "scaling.*.*"
+_PAGE = 1000
+
+
+def flat(metrics: Mapping[str, Any]) -> dict[str, float]:
+    """A document of the schema ``node-metrics`` by the names that thresholds use."""
+    own = {f"{APP}{name}": value for name, value in metrics.get("app", {}).items()}
+    return {name: value for name, value in metrics.items() if name != "app"} | own
+
+
+class Reports:
+    """Keeps one call `load` open to each agent, which tells by its progress what has moved. Nobody polls."""
+
+    def __init__(self, view: StateView, questions: Questions, changed: Callable[[], None]) -> None:
+        self._view = view
+        self._questions = questions
+        self._changed = changed
+        self._watch: Watch = {}
+        self._calls: dict[str, asyncio.Task[None]] = {}
+        self.newest: dict[str, Report] = {}
+        """By host."""
+
+    def watch(self, watch: Watch) -> None:
+        """Have every agent that is connected tell of these networks; of none ends the calls."""
+        hosts = self._questions.agents() if watch else frozenset()
+        for host in list(self._calls):
+            if watch != self._watch or host not in hosts:
+                self._calls.pop(host).cancel()
+        self._watch = watch
+        for host in hosts - self._calls.keys():
+            self._calls[host] = asyncio.create_task(self._call(host), name=f"load of {host}")
+
+    async def _call(self, host: str) -> None:
+        params = {"watch": self._watch, "seconds": CALL_SECONDS}
+        while True:
+            try:
+                await self._questions.ask(host, "load", params, 2 * CALL_SECONDS, lambda told: self._hear(host, told))
+            except RpcError as error:
+                _log.debug("%s does not tell its load: %s", host, error)
+            await asyncio.sleep(AGAIN)
+
+    def _hear(self, host: str, told: Mapping[str, Any]) -> None:
+        if not schemas.valid("agent-answers#/$defs/load", told):
+            self.newest.pop(host, None)  # what it told before may have changed since
+            return
+        before = self.newest[host].nodes if host in self.newest and not told.get("all") else {}
+        # A node is told of while it starts, before the state has it; an agent that invents names fills no memory.
+        if len(before) > len(self._view.documents) + _PAGE:
+            before = {}
+        news = {node: flat(metrics or {}) for node, metrics in told["nodes"].items()}
+        self.newest[host] = Report(time.monotonic(), {**before, **news})
+        if news:
+            self._changed()
+
+
+@dataclass(frozen=True, slots=True)
+class _Said:
+    value: float
+    until: float
+
+
+class Demands:
+    """The scaling events that still count, and the first packets. The log is their memory across a restart."""
+
+    def __init__(self, view: StateView, hub: Hub, log: EventLog, changed: Callable[[], None]) -> None:
+        self._view = view
+        self._hub = hub
+        self._log = log
+        self._changed = changed
+        self._said: dict[str, dict[str, _Said]] = {}  # by network; then by metric, or by the publisher of atLeast
+        self._woken: set[str] = set()
+        self._read = False
+
+    def take(self, now: float) -> dict[str, Demand]:
+        """What counts at a moment (seconds since 1970), by network."""
+        networks = self._view.state().networks
+        self._said = {
+            key: {name: one for name, one in said.items() if one.until > now}
+            for key, said in self._said.items() if said and key in networks
+        }  # fmt: skip
+        found = {}
+        for key in self._said.keys() | self._woken:
+            said = self._said.get(key, {}) if self._read else {}  # else a later event may take it back
+            metrics = {name: one.value for name, one in said.items() if name.startswith(EVENT)}
+            floors = {name: int(one.value) for name, one in said.items() if name not in metrics}
+            found[key] = Demand(metrics, floors, key in self._woken)
+        return found
+
+    def answered(self, key: str) -> None:
+        """Forget the first packet of a network: it has a node now, or shall have none."""
+        self._woken.discard(key)
+
+    async def follow_packets(self) -> None:
+        """Hear of first packets, until cancelled."""
+        async for event in self._hub.follow(("switch.wanted",)):
+            if (key := str(event.data.get("network"))) in self._view.state().networks:
+                self._woken.add(key)
+                self._changed()
+
+    async def follow_events(self) -> None:
+        """Read the scaling events that the log has kept, and then those that come, until cancelled."""
+        cursor, newest = 1, await self._log.last_index()
+        while cursor <= newest and (events := await self._log.read(cursor, _PAGE)):
+            for event in events:
+                self._hear(event)
+            cursor = events[-1].index + 1
+        self._read = True
+        async for event in self._hub.follow((_SCALING, "platform.removed"), cursor):
+            self._hear(event)
+            self._changed()
+
+    def _hear(self, event: Event) -> None:
+        if event.topic == "platform.removed":
+            gone = f"{event.data.get('platform')}/"
+            self._said = {key: said for key, said in self._said.items() if not key.startswith(gone)}
+        # An older log has events that nobody checked.
+        elif matches(_SCALING, event.topic) and schemas.valid("scaling-event", event.data):
+            values = {f"{EVENT}{name}": value for name, value in event.data.get("metrics", {}).items()}
+            if "atLeast" in event.data:
+                values[event.publisher or ""] = event.data["atLeast"]
+            until = datetime.fromisoformat(event.time).timestamp() + event.data["seconds"]
+            said = self._said.setdefault("/".join(event.topic.split(".")[1:]), {})
+            said |= {name: _Said(value, until) for name, value in values.items()}

@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What follows from the count of a network: for those that carry it by a ratio, and for odysseyd afterwards."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from contextlib import suppress
+
+from odyssey.model.faults import fault, network_path
+from odyssey.model.platform import Network, Platform
+from odyssey.model.snapshot import Snapshot
+from odyssey.planning.nodes import network_tiers
+from odyssey.planning.steps import PlanRefused, Sequel
+from rdmp.texts import plural
+
+
+def users_first(platform: Platform) -> list[Network]:
+    """The networks of a platform, each before those that carry it by a ratio. Raises ValueError for a cycle."""
+    if not any(network.ratios for network in platform.networks.values()):
+        return list(platform.networks.values())
+    return [network for tier in reversed(network_tiers(platform)) for network in tier]
+
+
+def carriers(snapshot: Snapshot, network: Network, count: int) -> dict[str, int]:
+    """The networks that have to grow before one has `count` nodes, with their counts, the lowest of the tree first.
+
+    Raises PlanRefused if one may not.
+    """
+    if not network.ratios or count <= snapshot.networks[network.key].count:
+        return {}
+    platform = snapshot.platforms[network.platform]
+    counts = {key: state.count for key, state in snapshot.networks.items()} | {network.key: count}
+    below, found = set(network.ratios), []
+    for other in users_first(platform):
+        needed = platform.needed(other.key, counts)
+        if other.key not in below or needed <= len(snapshot.admitted(other.key)):
+            continue
+        hold = snapshot.hold(other.key) if needed > counts[other.key] else None
+        if needed > other.scale.max or hold is not None:
+            why = f"it is {hold}" if hold is not None else f"its scale.max is {other.scale.max}"
+            expected = f"no more than {other.key} carries: the ratio asks for {plural(needed, 'node')} of it, and {why}"
+            raise PlanRefused(fault(network_path(network.name, "scale"), plural(count, "node"), expected))
+        counts[other.key] = max(needed, counts[other.key])
+        below.update(other.ratios)
+        found.append(other.key)
+    return {key: counts[key] for key in reversed(found)}
+
+
+def applied(platform: Platform, snapshot: Snapshot, follow: Container[str]) -> dict[str, int]:
+    """The counts that an apply brings about, by name: of the document for those in `follow`, else as they are."""
+    counts = {}
+    for name, network in platform.networks.items():
+        state = snapshot.networks.get(network.key)
+        current = network.scale.min if state is None else network.scale.clamp(state.count)
+        wanted = current if network.scale.count is None or name not in follow else network.scale.count
+        counts[network.key] = max(wanted, current) if platform.automatic(network) else wanted
+    with suppress(ValueError):  # a cycle, which the plan refuses together with all other faults
+        for network in users_first(platform):
+            if snapshot.hold(network.key) is None and (needed := platform.needed(network.key, counts, standby=True)):
+                counts[network.key] = max(counts[network.key], network.scale.clamp(needed))
+    return {name: counts[network.key] for name, network in platform.networks.items()}
+
+
+def ceilings(platform: Platform) -> Iterator[str]:
+    """Notes on networks that cannot reach their `max`, because what carries them ends before."""
+    most = {network.key: network.scale.max for network in platform.networks.values()}
+    for key in most:
+        if (needed := platform.needed(key, most)) > most[key]:
+            users = ", ".join(user.key for user in platform.carried(key))
+            yield f"{users} cannot reach scale.max: that needs {needed} nodes of {key}, which may have {most[key]}"
+
+
+def sequels(snapshot: Snapshot, network: Network) -> Iterator[Sequel]:
+    """What the mover will find to do in a network."""
+    key = network.key
+    missing = snapshot.networks[key].count - len(snapshot.admitted(key))
+    for kind, count, verb, noun in (
+        ("add", missing, "start and admit", "node"),
+        ("remove", -missing, "withdraw, drain and retire", "node"),
+        ("refill", network.scale.standby - len(snapshot.standby(key)), "start", "standby node"),
+    ):
+        if count > 0:
+            yield Sequel(kind, key, count, f"{verb} {plural(count, noun)} of {key}")

@@ -1,0 +1,86 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Thresholds and ratios in documents and calls: what is refused, and what a count takes with it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+import schemas
+from odyssey.planning.goals import CountGoal, StartGoal, plan
+from tests.unit.deciding.test_scaling import APP, CPU, DB, scaling
+from tests.unit.planning.wishes import apply_platform, remove_platform, scale_network
+from tests.unit.planning.worlds import Json, World, inventory, refusal, running, snapshot, titles
+
+
+def steps(metric: str, above: float, below: float, **more: str) -> Json:
+    return {"metric": metric, "above": {"value": above}, "below": {"value": below}, **more}
+
+
+@pytest.mark.parametrize(("document", "path", "told"), [
+    (scaling(CPU, count=2), "scale.count", "each apply would undo"),
+    (scaling(CPU, max=1), "scale.max", "more than scale.min"),
+    (scaling(CPU, idle=5), "scale.idle", "min 0"),
+    (scaling(steps("cpuPercent", 60, 50)), "thresholds[0].below.value", "less than 30"),
+    (scaling(steps("app.queue", 60, 60, over="sum")), "thresholds[0].below.value", "less than above"),
+    (scaling(steps("connections", 60, 0)), "thresholds[0].below.value", "never less"),
+    (scaling(CPU, steps("cpuPercent", 120, 10)), "thresholds[1].above.value", "at most 100"),
+    (scaling(CPU | {"metric": "memoryPercent"}), "thresholds[0].target", "climb to max"),
+    (scaling({"metric": "cpuPercent", "above": {"value": 50}}), "thresholds", "never go"),
+    (scaling(CPU, min=4, ratio=0.5, db=1), "dependsOn.db.ratio", "need 2 nodes"),
+])  # fmt: skip
+def test_what_cannot_work_is_refused_with_its_path(document: Json, path: str, told: str) -> None:
+    ((found, message),) = refusal(World(), apply_platform(document)).items()
+    assert found == f"$.networks.app.{path}"
+    assert told in message
+
+
+@pytest.mark.parametrize(("threshold", "told"), [
+    (CPU | {"above": {"value": 1}}, "$[0].above: found {\"value\": 1}, expected either target, or"),
+    ({"metric": "cpuPercent"}, "one of the fields target, above, below"),
+    (CPU | {"metric": "cpu"}, "$[0].metric: found \"cpu\", expected app.NAME, event.NAME, or one of cpuPercent"),
+])  # fmt: skip
+def test_the_schema_tells_what_a_threshold_lacks(threshold: Json, told: str) -> None:
+    (found,) = schemas.validate("thresholds", [threshold])
+    assert told in found.message
+
+
+def test_what_nothing_could_wake_may_not_sleep() -> None:
+    document, path = scaling(CPU, min=0), "$.networks.app.scale.min"
+    nexus = World(snapshot({"inventory": inventory(profile="nexus9000")}))
+    assert "single table" in refusal(nexus, apply_platform(document))[path]
+    document["networks"]["app"]["exposedTo"] = {"edge": {"ports": [{"protocol": "udp", "port": 53}]}}
+    assert "UDP" in refusal(World(), apply_platform(document))[path]
+    del document["networks"]["app"]["service"]
+    assert "service address" in refusal(World(), apply_platform(document))[path]
+
+
+def test_a_call_grows_the_database_first_and_is_refused_beyond_it() -> None:
+    world = World()
+    assert "shop/app cannot reach scale.max" in world.wish(apply_platform(scaling(CPU, ratio=0.5, db=3))).notes[0]
+    assert titles(world.wish(scale_network("shop", "app", 6)).steps)[0] == "start shop-db-2, shop-db-3"
+    assert (world.state.hold(APP) is not None, world.state.hold(DB)) == (True, None)
+    assert "4 nodes of it" in refusal(world, scale_network("shop", "app", 7))["$.networks.app.scale"]
+
+
+def test_an_apply_brings_what_the_ratio_needs_for_standby_nodes_too() -> None:
+    assert len(running(scaling(CPU, ratio=0.5, min=3, standby=2)).state.admitted(DB)) == 3
+
+
+def test_a_count_is_one_transaction_that_passes_over_an_ill_standby_node_and_asks_no_host() -> None:
+    state = replace(running(scaling(CPU, standby=2)).state, holdings={}, ill={"shop-app-2": "no answer"})
+    made = plan(state, CountGoal("shop", "app", 1, 4, "load"))
+    assert titles(made.steps) == ["admit standby shop-app-3"]
+    assert made.locks == {"network/shop/app", "node/shop-app-3"}
+    assert [(one.kind, one.count) for one in made.afterwards] == [("add", 2), ("refill", 1)]
+    asks = [scale_network("shop", "app", count).goal(state).asks_hosts(state) for count in (1, 2, 3)]
+    assert asks == [False, False, True]
+
+
+def test_a_refill_and_the_removal_of_its_platform_exclude_each_other() -> None:
+    state, refill = running(scaling(CPU)).state, StartGoal("shop", "app", ("shop-app-2",), "", 1)
+    removal, started = remove_platform("shop").goal(state), plan(state, refill)
+    assert plan(state.expecting(started.placements()), removal).locks & started.locks
+    locks = plan(state, removal).locks
+    assert plan(replace(state, reserved=locks), refill).locks & locks
