@@ -63,9 +63,10 @@ def _shares(held: Mapping[str, int], members: Mapping[str, int], size: int) -> d
     return shares
 
 
-def _claim(node: str, share: int, held: Mapping[str, int], members: Mapping[str, int]) -> tuple[Fraction, bool, str]:
+def _claim(node: str, share: int, held: Mapping[str, int], members: Mapping[str, int]) -> tuple[float, bool, str]:
     """How strongly a node with `share` slots asks for one more; the smallest is served first."""
-    return Fraction(2 * share + 1, members[node]), held.get(node, 0) <= share, node
+    # Quotients of integers this small are equal and ordered exactly as their fractions, and far quicker to compare.
+    return (2 * share + 1) / members[node], held.get(node, 0) <= share, node
 
 
 def pin(

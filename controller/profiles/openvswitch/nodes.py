@@ -132,9 +132,16 @@ def member_pins(
 def member_entries(
     binding: Binding, cookie: int, addresses: tuple[Address | None, ...], group: int, fabric_mac: int
 ) -> tuple[FlowEntry, ...]:
-    """Return how traffic to a service reaches a member that was chosen: by register 2, on a trunk by its MAC."""
-    chosen = match(reg2=int(binding.address))
-    found = [FlowEntry(TABLE_DELIVER, 250, chosen, deliver(binding.mac, group, fabric_mac), cookie)]
+    """Return how traffic to a service reaches a member that was chosen: by register 2, on a trunk by its MAC.
+
+    A node that does not serve yet has the second half, to which no switch sends: so its admission takes one round.
+    """
+    found = []
+    if binding.phase.serves:
+        chosen = match(reg2=int(binding.address))
+        found.append(FlowEntry(TABLE_DELIVER, 250, chosen, deliver(binding.mac, group, fabric_mac), cookie))
+    else:
+        cookie = make_cookie(Kind.BINDING, int(binding.address), 0)  # a change of the service's would make it settle
     for family in FAMILIES:
         for address in family.of(*addresses):
             terms = {"eth_dst": binding.mac, "eth_type": family.eth_type, family.target: int(address)}

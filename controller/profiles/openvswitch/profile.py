@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from controller.entries.addresses import Address
@@ -173,11 +173,27 @@ class _Fabric:
         self.ids = ids_of(self.destinations)
         self.outside = Outside(self.inventory.borders)
         self._topology = Topology.of(self.inventory)
+        self._policy: tuple[Intent, Entries] | None = None
 
     def is_of(self, inventory: Inventory, generation: int, tags: Tags) -> bool:
         """Tell whether it is what follows from these."""
         same = self.inventory is inventory or self.inventory == inventory
         return same and self.generation == generation and self.tags == tags
+
+    def policy(self, intent: Intent) -> Entries:
+        """Return tables 9 and 10.  They are made without knowing nodes and slots, and kept while only those change."""
+        keys = ("inventory", *intent.policies, *(f"network/{key}" for key in intent.networks))
+        bare = replace(
+            intent,
+            bindings={},
+            services={key: replace(one, slots=(), pins={}) for key, one in intent.services.items()},
+            generations={key: intent.generations.get(key, 0) for key in keys},
+        )
+        kept = self._policy
+        if kept is None or kept[0] != bare:
+            entries = itertools.chain(outside_table(bare, self.outside), policy_table(bare, self.inventory))
+            kept = self._policy = bare, TableSet.of(entries).entries
+        return kept[1]
 
     def seen_from(self, switch: str) -> _Seen:
         """Return what a switch has."""
@@ -276,9 +292,7 @@ class _Nodes:
     @cached_property
     def _policy(self) -> Entries:
         """Tables 9, 10 and 20 to 26: the same on every switch."""
-        policy = policy_table(self.intent, self.fabric.inventory)
-        outside = outside_table(self.intent, self.fabric.outside)
-        return TableSet.of(itertools.chain(outside, policy, service_entries(self.intent))).entries
+        return TableSet.of(service_entries(self.intent), standing=(self.fabric.policy(self.intent),)).entries
 
     @cached_property
     def _settling(self) -> Mapping[int, tuple[FlowEntry, ...]]:
@@ -307,10 +321,10 @@ class _Nodes:
             binding, group = place.binding, self.fabric.ids[place.destination].first
             generation, peers = intent.generations.get(f"binding/{binding.node}", 0), self._peers.get(binding.network)
             yield from delivery_entries(binding, generation, group, mac, peers)
-            service = self._service_of(binding)
+            service = intent.services.get(binding.network)
             if service is not None:
                 addresses = (service.address, service.address6)
-                yield from member_entries(binding, service_cookie(service, intent), addresses, group, mac)
+                yield from member_entries(binding, service_cookie(service), addresses, group, mac)
 
     @cached_property
     def _peers(self) -> Mapping[str, int]:
@@ -350,4 +364,4 @@ class _Nodes:
                 service = self._service_of(binding)
                 if service is not None:
                     addresses = (service.address, service.address6)
-                    yield from member_pins(binding, number, service_cookie(service, intent), addresses, port, vlan)
+                    yield from member_pins(binding, number, service_cookie(service), addresses, port, vlan)

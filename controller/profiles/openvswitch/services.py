@@ -14,11 +14,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
-from functools import partial
+from functools import lru_cache, partial
 
 from controller.entries.addresses import FAMILIES, Family
 from controller.entries.flows import (
-    COOKIE_OWNER_MASK,
     GENERATION_MASK,
     OUR_TAG,
     PROTO_TCP,
@@ -64,6 +63,7 @@ SETTLING = 1
 ALIVE, DROPPED = GENERATION_MASK + 1, 2 * (GENERATION_MASK + 1)
 #: Learned entries of one service in one switch; later connections stay at their slot only.
 LEARNED_LIMIT = 65536
+REMEMBERED_SLOTS = 65536
 #: The meters of first packets, by the id of the network, and what each lets pass: in a second, and at once.
 WAKE_METERS = range(OUR_TAG << 12, (OUR_TAG + 1) << 12)
 WAKE_RATE, WAKE_BURST = 50, 64
@@ -81,9 +81,9 @@ def service_entries(intent: Intent) -> Iterator[FlowEntry]:
         yield from _of_one(service, intent.networks[service.network], intent)
 
 
-def service_cookie(service: ServiceAddress, intent: Intent) -> int:
-    """Return the cookie of a service's entries."""
-    return make_cookie(Kind.SERVICE, crc_owner(service.key), intent.generations.get(service.key, 0))
+def service_cookie(service: ServiceAddress, generation: int = 0) -> int:
+    """Return the cookie of a service's entries.  Those of slots and members have no generation: most outlast a move."""
+    return make_cookie(Kind.SERVICE, crc_owner(service.key), generation)
 
 
 def wake_meters(intent: Intent) -> Iterator[MeterEntry]:
@@ -99,9 +99,8 @@ def settling_entries(intent: Intent) -> Mapping[int, tuple[FlowEntry, ...]]:
     """Return by owner what drops, once, each SYN that the cache might not have followed to another member yet."""
     found = {}
     for service in intent.services.values():
-        cookie = service_cookie(service, intent)
         passing = make_cookie(Kind.LEARNED, crc_owner(service.key), TABLE_AGAIN)
-        found[cookie & COOKIE_OWNER_MASK] = tuple(
+        found[service_cookie(service)] = tuple(
             FlowEntry(
                 TABLE_AGAIN,
                 150,
@@ -124,7 +123,7 @@ def _addresses(service: ServiceAddress) -> Iterator[tuple[Family, Mapping[str, i
 
 
 def _of_one(service: ServiceAddress, network: Network, intent: Intent) -> Iterator[FlowEntry]:
-    cookie = service_cookie(service, intent)
+    owner, cookie = service_cookie(service), service_cookie(service, intent.generations.get(service.key, 0))
     members = {node: int(intent.bindings[node].address) for node in service.slots}
     for family, there in _addresses(service):
         enter = (SetField("reg4", network.number), Resubmit(TABLE_LEARNED), Resubmit(TABLE_REUSED), Goto(TABLE_CHOOSE))
@@ -132,8 +131,12 @@ def _of_one(service: ServiceAddress, network: Network, intent: Intent) -> Iterat
         yield from _choice(service, network, family, partial(match, **there), cookie)
         yield from _again(service, family, partial(match, **there), members.values(), cookie)
     for slot, node in enumerate(service.slots):
-        member = SetField("reg2", members[node])
-        yield FlowEntry(TABLE_SLOT, 100, match(reg3=slot, reg4=network.number), (member,), cookie)
+        yield _slot(network.number, slot, members[node], owner)
+
+
+@lru_cache(maxsize=REMEMBERED_SLOTS)
+def _slot(network: int, slot: int, member: int, cookie: int) -> FlowEntry:
+    return FlowEntry(TABLE_SLOT, 100, match(reg3=slot, reg4=network), (SetField("reg2", member),), cookie)
 
 
 def _choice(

@@ -18,7 +18,8 @@ from controller.entries.batches import phases
 from controller.entries.changes import Change, FlowChange, difference, patched
 from controller.entries.flows import TableSet
 from controller.entries.rounds import Round, rounds
-from controller.intent.fabric import SwitchPort
+from controller.intent.fabric import Document, SwitchPort
+from controller.profiles.openvswitch.services import TABLE_SLOT
 from tests.unit.controller import samples, single_tables
 
 Tables = Mapping[str, TableSet]
@@ -151,6 +152,20 @@ def test_the_rounds_lead_from_old_to_new() -> None:
     *_, last = moments(old.tables, sequence, [0])
     assert last == dict(new.tables)
     assert rounds(new.tables, new.tables, new.is_egress) == ()
+
+
+def test_a_standby_joins_a_service_in_one_round_with_only_its_slots() -> None:
+    def compiled(phase: str, *slots: str) -> Compilation:
+        documents = samples.shop() | {
+            "binding/shop-app-3": samples.binding("shop-app-3", "shop/app", "172.16.20.4", "h3", phase),
+            "service/shop/app": {"network": "shop/app", "address": "172.16.20.1", "slots": slots},
+        }
+        return compile_documents({key: Document(value, 1) for key, value in documents.items()})
+
+    old, new = compiled("standby", "shop-app-1", "shop-app-1"), compiled("admitted", "shop-app-1", "shop-app-3")
+    [changes] = sequence = rounds(old.tables, new.tables, new.is_egress)
+    assert sum(isinstance(one, FlowChange) and one.entry.table == TABLE_SLOT for one in changes["sw1"]) == 1
+    assert not breaches(old, new, sequence, [0, 1]) and not breaches(old, new, sequence, [1, 0])
 
 
 def test_only_connected_switches_take_part() -> None:
