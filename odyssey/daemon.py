@@ -181,7 +181,7 @@ def _assemble(
     )  # fmt: skip
     api.open(parts, forwarding(questions), Inside(state.view, state.events, hub, roles, runs, engine.starting))
     works = (decider.run, scaler.run, leadership.run, certificates.watch, couriers.run, images.run)
-    return hub, bus, leadership, Figures(state.view, questions, scaling), Alerts(scaling, hub), works
+    return hub, bus, leadership, Figures(state.view, questions, scaling, scaler), Alerts(scaling, hub), works
 
 
 def _roles(config: Config) -> tuple[AccessRole, ...]:
