@@ -14,6 +14,7 @@ import schemas
 from agents.docker.copies import Copies
 from agents.docker.images import Images
 from agents.driver import HostDriver, NodeError, NodeFacts
+from agents.metrics.sampler import Sampler
 from agents.spec import NodeSpec
 from agents.table import NodeTable
 from agents.vault import METHODS, SecretError, Vault
@@ -31,11 +32,12 @@ class Answers:
 
     def __init__(
         self, driver: HostDriver, table: NodeTable, host: str, used: Mapping[str, str], parallel: int, vault: Vault,
-        images: Images | None, copies: Copies | None,
+        images: Images | None, copies: Copies | None, sampler: Sampler,
     ) -> None:  # fmt: skip
         """`used` tells when volumes were used last; at most `parallel` commands run in containers at once."""
         self._images = images
         self._copies = copies
+        self._sampler = sampler
         self._vault = vault
         self._driver = driver
         self._table = table
@@ -47,10 +49,7 @@ class Answers:
         """Answer one question. Raises RpcError."""
         check_call("agent-methods", method, params)
         if method in METHODS:
-            try:
-                return await asyncio.to_thread(self._vault.answer, method, params)
-            except (SecretError, OSError) as error:
-                raise RpcError("failed", f"host {self._host}: {error}") from error
+            return await self._ask_vault(method, params)
         try:
             if self._images is not None and method.startswith("image_"):
                 return await self._images.call(method, params, progress)
@@ -71,6 +70,8 @@ class Answers:
                     return {"nodes": {name: self._health(name) for name in self._table.names()}}
                 case "metrics":
                     return await self._metrics(params["nodes"])
+                case "load" | "usage":
+                    return await self._sampler.call(method, params, progress)
                 case "check":
                     specs = [NodeSpec.parse(document) for document in params["nodes"]]
                     return {"reasons": list(await self._driver.check(specs))}
@@ -79,6 +80,12 @@ class Answers:
         except NodeError as error:
             raise RpcError("failed", f"host {self._host}: {error.reason}") from error
         raise NotImplementedError(method)
+
+    async def _ask_vault(self, method: str, params: Json) -> Json:
+        try:
+            return await asyncio.to_thread(self._vault.answer, method, params)
+        except (SecretError, OSError) as error:
+            raise RpcError("failed", f"host {self._host}: {error}") from error
 
     async def nodes(self) -> Json:
         """What is seen of each node, by name."""

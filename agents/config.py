@@ -5,15 +5,24 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Annotated
 
 from agents.docker.containers import Policy
 from agents.docker.engine import DockerLimits
 from agents.exchange import ExchangeLimits
 from agents.participant import AgentLimits
 from rdmp.enrolment import default_folder
-from rdmp.settings import Address, MemberSettings
+from rdmp.settings import Address, MemberSettings, Rule
 
 DEFAULT_PKI = default_folder("agent")
+_CLASSES = Rule('a list of "module:Class"', (list,), lambda names: all(isinstance(one, str) for one in names), tuple)
+
+
+@dataclass(frozen=True, slots=True)
+class Metrics:
+    """Own sources of metrics, each as `module:Class`."""
+
+    sources: Annotated[tuple[str, ...], _CLASSES] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,3 +43,4 @@ class Config(MemberSettings):
     engine: DockerLimits = field(default_factory=DockerLimits, metadata={"table": "docker"})
     workload: Policy = field(default_factory=Policy)
     exchange: ExchangeLimits = field(default_factory=ExchangeLimits)
+    metrics: Metrics = field(default_factory=Metrics)

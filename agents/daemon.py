@@ -18,6 +18,8 @@ from agents.docker.engine import DockerEngine
 from agents.docker.images import Images
 from agents.driver import NodeError
 from agents.exchange import Exchange
+from agents.metrics.figures import figures
+from agents.metrics.source import load_source
 from agents.participant import AgentParticipant
 from agents.secrets import Secrets
 from agents.vault import Vault
@@ -68,6 +70,7 @@ async def _join(arguments: argparse.Namespace) -> None:
 
 async def run(config: Config) -> None:
     """Run the agent until SIGTERM or SIGINT; its nodes run on. Raises whatever ends it early."""
+    sources = [load_source(name) for name in config.metrics.sources]
     with daemon.member(config, "agent") as member:
         engine, owner = DockerEngine(config.docker, config.engine), Owner(member.identity.cluster, member.identity.name)
         vault = Vault(config.state_dir / "secrets", member.files)
@@ -78,7 +81,7 @@ async def run(config: Config) -> None:
         exchange = Exchange(member.identity, member.files, config.exchange)
         images = Images(engine, owner, exchange, secrets, config.state_dir)
         participant = AgentParticipant(
-            driver, owner.host, member.publish, vault, config.limits, images, driver.copies(exchange)
+            driver, owner.host, member.publish, vault, config.limits, images, driver.copies(exchange), sources
         )
 
         async def keep() -> None:
@@ -89,7 +92,7 @@ async def run(config: Config) -> None:
         await driver.open()
         exchange.open(config.listen)
         try:
-            await member.serve(participant, keep(), [exchange.context])
+            await member.serve(participant, keep(), [exchange.context], lambda: figures(participant.sampler))
         finally:
             await exchange.close()
             await driver.close()

@@ -196,6 +196,10 @@ class HostDriver(ABC):
         """Return what the command prints by which the node tells how its neighbours answer."""
 
     @abstractmethod
+    async def process(self, node: str) -> tuple[int, str] | None:
+        """Return the first process of the node's program and the id of its container; None if it does not run."""
+
+    @abstractmethod
     async def nodes(self) -> Mapping[str, NodeFacts]:
         """Return every node of this cluster that stands on this host."""
 

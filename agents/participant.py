@@ -18,6 +18,8 @@ from agents.docker.images import Images
 from agents.driver import HostDriver, HostUnreachable, NodeError, NodeFacts, NodeFault, NodeHeld, NodeSilent
 from agents.exits import OUT_OF_MEMORY
 from agents.health import Probe, Unhealthy, until_healthy
+from agents.metrics import MetricSource
+from agents.metrics.sampler import Sampler
 from agents.restore import Publish, Restorer
 from agents.spec import Committed, Health, NodeSpec, Operation
 from agents.streams import Streams
@@ -57,7 +59,7 @@ class AgentParticipant(Participant):
 
     def __init__(
         self, driver: HostDriver, host: str, publish: Publish, vault: Vault, limits: AgentLimits | None = None,
-        images: Images | None = None, copies: Copies | None = None,
+        images: Images | None = None, copies: Copies | None = None, sources: Sequence[MetricSource] = (),
     ) -> None:
         self._driver = driver
         self._host = host
@@ -80,8 +82,9 @@ class AgentParticipant(Participant):
             interval=self._limits.restore_interval,
             parallel=self._limits.parallel_restores,
         )
+        self.sampler = Sampler(driver, self._table, sources)
         self._answers = Answers(
-            driver, self._table, host, self._used, self._limits.parallel_commands, vault, images, copies
+            driver, self._table, host, self._used, self._limits.parallel_commands, vault, images, copies, self.sampler
         )
         self._streams = Streams(driver.inside, host)
         self._topologies = Topologies(driver, self._table)
@@ -110,6 +113,7 @@ class AgentParticipant(Participant):
             group.create_task(self.restorer.follow(), name="host events")
             group.create_task(self._watch.run(), name="health checks")
             group.create_task(self._topologies.run(), name="topologies")
+            group.create_task(self.sampler.run(), name="metrics")
             group.create_task(self._driver.background(), name="host background")
 
     # Transactions

@@ -63,6 +63,14 @@ class Control:
 
 
 @dataclass(frozen=True, slots=True)
+class Exposition:
+    """Where a node serves metrics in Prometheus' format."""
+
+    port: int
+    path: str
+
+
+@dataclass(frozen=True, slots=True)
 class Volume:
     """A named volume and where the container sees it; `nfs` tells of one that lies on a server (schema `node-spec`)."""
 
@@ -150,6 +158,7 @@ class NodeSpec:
     health: Health | None = None
     on_change: Command | None = None
     metrics: Command | None = None
+    exposition: Exposition | None = None
     control: Control | None = None
     idle: bool = False  # it stands for a command that somebody runs in it, and does nothing by itself
     neighbours: Mapping[str, Any] = field(default_factory=dict)
@@ -159,6 +168,7 @@ class NodeSpec:
     def parse(cls, document: Mapping[str, Any]) -> NodeSpec:
         """Read a document that matches the schema `node-spec`."""
         resources = document.get("resources") or {}
+        metrics = document.get("metrics") or {}
         former = [document["volume"]] if document.get("volume") else []
         return cls(
             node=document["node"],
@@ -179,7 +189,8 @@ class NodeSpec:
             stop_grace=document.get("stopGrace"),
             health=_health(document.get("health")),
             on_change=_command(document.get("onChange")),
-            metrics=_command(document.get("metrics")),
+            metrics=_command(metrics) if "command" in metrics else None,
+            exposition=Exposition(metrics["port"], metrics.get("path", "/metrics")) if "port" in metrics else None,
             control=_control(document.get("control")),
             idle=document.get("idle", False),
             neighbours=document.get("neighbours") or _no_neighbours(document["node"]),

@@ -111,7 +111,10 @@ class Node:
         """Raise if this node cannot serve. Asked once it has joined, where the network's `health` is `control`."""
 
     def metrics(self) -> Mapping[str, Any]:
-        """Tell how neighbours answer, by address: {"neighbours": {"172.16.20.3": {"requests": 10, "errors": 1}}}."""
+        """Tell how neighbours answer, by address: {"neighbours": {"172.16.20.3": {"requests": 10, "errors": 1}}}.
+
+        Numbers that thresholds name as `app.NAME` go beside it: {"app": {"queue": 12}}.
+        """
         return {}
 
 

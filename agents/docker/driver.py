@@ -329,6 +329,11 @@ class DockerDriver(HostDriver):
         return result.output
 
     @as_node_errors
+    async def process(self, node: str) -> tuple[int, str] | None:
+        workload = await self._containers.find(node)
+        return (workload.pid, workload.id) if workload is not None and workload.pid else None
+
+    @as_node_errors
     async def nodes(self) -> Mapping[str, NodeFacts]:
         listed = [Listed.parse(item) for item in await self._engine.containers(self._owner.filters())]
         sandboxes = {item.node: item for item in listed if item.role == SANDBOX}

@@ -81,5 +81,5 @@ def _counting(state: Snapshot, key: str) -> Iterator[NodeState]:
     """The serving nodes of a network that tell what they count."""
     for node in state.nodes_of(key, ADMITTED):
         definition = state.definition(node)
-        if definition is not None and definition.metrics is not None and node.host in state.present:
+        if definition is not None and "command" in (definition.metrics or ()) and node.host in state.present:
             yield node

@@ -173,6 +173,9 @@ class FakeDriver(HostDriver):
     async def metrics(self, spec: NodeSpec) -> str:
         return self.printed.get(spec.node, "")
 
+    async def process(self, node: str) -> tuple[int, str] | None:
+        return None
+
     async def nodes(self) -> Mapping[str, NodeFacts]:
         return dict(self.standing)
 

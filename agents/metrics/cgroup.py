@@ -1,0 +1,91 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What the control groups of a container count: v1, v2, or both at once.
+
+Files and units: Documentation/admin-guide/cgroup-v2.rst, cgroup-v1/, scheduler/sched-bwc.rst, accounting/psi.rst.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path, PurePosixPath
+
+UNIFIED = "unified"
+FILE_LIMIT = 8192  # bytes; memory.stat, the longest, has about 2,000
+
+
+def folders(membership: str, mountinfo: str, container: str) -> dict[str, Path]:
+    """Return a container's folders by controller, from the texts of /proc/PID/cgroup and /proc/self/mountinfo."""
+    groups = {}
+    for line in membership.splitlines():
+        _, controllers, path = line.split(":", 2)
+        above, found, rest = path.partition(container)
+        if found:  # an init system moves itself into a group below that of its container
+            own = PurePosixPath(above + found + rest.partition("/")[0])
+            groups.update(dict.fromkeys((controllers or UNIFIED).split(","), own))
+    result: dict[str, Path] = {}
+    for line in mountinfo.splitlines():
+        mount, found, rest = line.partition(" - cgroup")
+        if found:
+            root, point = mount.split()[3:5]
+            for name in [UNIFIED] if rest.startswith("2") else rest.split()[-1].split(","):
+                if name in groups and groups[name].is_relative_to(root):
+                    result.setdefault(name, Path(point, groups[name].relative_to(root)))
+    return result
+
+
+class Cgroup:
+    """Reads counters in base units. Each method raises OSError or LookupError where the kernel does not tell.
+
+    Files stay open, which costs a quarter of opening them anew, and keeps nothing of a removed container alive.
+    """
+
+    def __init__(self, found: Mapping[str, Path]) -> None:
+        self._folders = found
+        self._open: dict[str, int] = {}
+
+    def close(self) -> None:
+        """Close all files; nothing can be read afterwards."""
+        self._folders = {}
+        while self._open:
+            os.close(self._open.popitem()[1])
+
+    def cpu(self) -> float:
+        """Seconds of processor time."""
+        if "cpuacct" in self._folders:
+            return int(self._read("cpuacct", "cpuacct.usage")) / 1e9
+        return _number(self._read(UNIFIED, "cpu.stat"), b"usage_usec ") / 1e6
+
+    def periods(self) -> tuple[int, int]:
+        """Scheduler periods in which it used up its limit, and all in which it ran."""
+        text = self._read("cpu" if "cpu" in self._folders else UNIFIED, "cpu.stat")
+        return _number(text, b"nr_throttled "), _number(text, b"nr_periods ")
+
+    def throttled(self) -> float:
+        """Seconds for which its limit kept it from running."""
+        if "cpu" in self._folders:
+            return _number(self._read("cpu", "cpu.stat"), b"throttled_time ") / 1e9
+        return _number(self._read(UNIFIED, "cpu.stat"), b"throttled_usec ") / 1e6
+
+    def pressure(self, resource: str) -> float:
+        """Seconds for which some process waited for `cpu` or `memory`."""
+        return _number(self._read(UNIFIED, f"{resource}.pressure"), b"total=") / 1e6
+
+    def memory(self) -> int:
+        """Bytes in use without inactive page cache, as `docker stats` counts."""
+        if "memory" in self._folders:
+            tree, file, cache = "memory", "memory.usage_in_bytes", b"total_inactive_file "
+        else:
+            tree, file, cache = UNIFIED, "memory.current", b"inactive_file "
+        return max(0, int(self._read(tree, file)) - _number(self._read(tree, "memory.stat"), cache))
+
+    def _read(self, tree: str, file: str) -> bytes:
+        key = tree + file
+        if key not in self._open:
+            self._open[key] = os.open(self._folders[tree] / file, os.O_RDONLY)
+        return os.pread(self._open[key], FILE_LIMIT, 0)
+
+
+def _number(text: bytes, label: bytes) -> int:
+    """Return the number after the first `label`. Raises IndexError if there is none."""
+    return int(text.partition(label)[2].split(None, 1)[0])
