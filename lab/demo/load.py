@@ -16,6 +16,7 @@ from typing import Any
 PROGRAM = Path(__file__).with_name("traffic.py")
 FIRST_ANSWER = 20.0  # s until the first request must have been answered
 LAST_ANSWER = 30.0  # s that the program gets for what is on the way when it is told to stop
+WAITING = 512  # requests on the way at most, where each is timed: a slow server must not slow the schedule
 
 
 class LoadError(Exception):
@@ -28,6 +29,15 @@ class Lost:
 
     error: str
     begun: float
+    ended: float
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """A request that was answered: by whom, when it was due and when it ended (seconds since 1970)."""
+
+    server: str
+    due: float
     ended: float
 
 
@@ -73,11 +83,13 @@ class Load:
         fields: Sequence[str] = (),
         keep: int = 0,
         headers: Sequence[str] = (),
+        timed: bool = False,
     ) -> None:
-        """With `keep` so many connections are kept; else each request has a new one."""
+        """With `keep` so many connections are kept; else each request has a new one. `timed` fills `answers`."""
         self._command = [
             "nsenter", f"--net={namespace}", sys.executable, "-I", str(PROGRAM),
             f"--rate={rate}", f"--timeout={timeout}", *(f"--field={name}" for name in fields),
+            *(("--answers", f"--workers={WAITING}") if timed else ()),
             *(("--keep", f"--workers={keep}") if keep else ()), *(f"--header={line}" for line in headers), *urls,
         ]  # fmt: skip
         self._process: asyncio.subprocess.Process | None = None
@@ -86,6 +98,7 @@ class Load:
         self._last: Mapping[str, Any] = {}
         self._failures: list[str] = []
         self.lost: list[Lost] = []
+        self.answers: list[Answer] = []
         self._summary = False
 
     async def __aenter__(self) -> Load:
@@ -114,16 +127,18 @@ class Load:
                 when = f"after {document['after']:.2f} s (at {document['at']:.2f} s)"
                 self.lost.append(Lost(document["error"], document["time"] - document["after"], document["time"]))
                 self._failures.append(f"{document['phase']}: {document['error']} {when}")
+            elif document["kind"] == "answer":
+                self.answers.append(Answer(document["server"], document["time"] - document["after"], document["time"]))
             else:
                 self._last = document
                 self._summary = document["kind"] == "summary"
             self._news.set()
         self._news.set()
 
-    async def phase(self, name: str) -> None:
-        """Requests that are due from now on belong to this phase."""
+    async def phase(self, name: str, rate: float | None = None) -> None:
+        """Requests that are due from now on belong to this phase, and come at `rate` if that is given."""
         assert self._process is not None and self._process.stdin is not None
-        self._process.stdin.write(f"{name}\n".encode())
+        self._process.stdin.write(f"{name}\t{rate or ''}\n".encode())
         await self._process.stdin.drain()
 
     def counts(self) -> Counts:

@@ -10,9 +10,9 @@ nothing but the standard library:
     nsenter --net=/run/netns/ody-edge python traffic.py --rate 80 http://172.16.10.1/
 
 A schedule decides when a request is due, not the answer to the one before; so a stall shows as many late or failed
-requests and not as a pause. Standard input: a line names the phase from now on. Standard output: JSON lines
-`{"kind": "tick"|"failure"|"summary", ...}`. SIGTERM, SIGINT or the end of standard input end it: requests on the way
-are still awaited, then comes the summary.
+requests and not as a pause. Standard input: a line names the phase from now on, and after a tab it may give a new rate.
+Standard output: JSON lines `{"kind": "tick"|"answer"|"failure"|"summary", ...}`. SIGTERM, SIGINT or the end of standard
+input end it: requests on the way are still awaited, then comes the summary.
 """
 
 from __future__ import annotations
@@ -40,13 +40,14 @@ class Load:
 
     def __init__(
         self, urls: list[str], *, rate: float, workers: int, timeout: float, fields: list[str], keep: bool = False,
-        headers: Sequence[str] = (),
+        headers: Sequence[str] = (), answers: bool = False,
     ) -> None:  # fmt: skip
         self._keep = keep
         self._headers = dict(line.split(": ", 1) for line in headers) | ({} if keep else {"Connection": "close"})
         self._kept = threading.local()
         self._targets = itertools.cycle([self._parse(url) for url in urls])
-        self._interval = 1.0 / rate
+        self._answers = answers
+        self.rate = rate
         self._workers = workers
         self._timeout = timeout
         self._fields = fields
@@ -88,7 +89,7 @@ class Load:
                 time.sleep(min(due, tick) - now)
                 continue
             self._offer(due)
-            due += self._interval
+            due += 1.0 / self.rate
         for _ in threads:
             self._due.put(None)
         for thread in threads:
@@ -108,9 +109,9 @@ class Load:
         while (item := self._due.get()) is not None:
             with self._lock:
                 host, port, path = next(self._targets)
-            self._request(item[1], host, port, path)
+            self._request(*item, host, port, path)
 
-    def _request(self, phase: str, host: str, port: int, path: str) -> None:
+    def _request(self, due: float, phase: str, host: str, port: int, path: str) -> None:
         begun = time.monotonic()
         with self._lock:
             self._sent[phase] += 1
@@ -123,6 +124,8 @@ class Load:
             self._ok[phase] += 1
             self._servers[server] += 1
             self._slowest[phase] = max(self._slowest.get(phase, 0.0), time.monotonic() - begun)
+        if self._answers:
+            self._print({"kind": "answer", "time": time.time(), "after": time.monotonic() - due, "server": server})
 
     def _fetch(self, host: str, port: int, path: str) -> str:
         """One request; returns who served it. A wrong status or a body without the wanted fields is a `ValueError`."""
@@ -194,9 +197,10 @@ class Load:
 
 
 def follow_phases(load: Load) -> None:
-    """Take the name of the phase from each line of standard input; its end stops the load."""
+    """Take the phase, and perhaps a rate, from each line of standard input; its end stops the load."""
     for line in sys.stdin:
-        load.phase = line.strip() or load.phase
+        phase, _, rate = line.strip().partition("\t")
+        load.phase, load.rate = phase or load.phase, float(rate or load.rate)
     load.stop()
 
 
@@ -210,10 +214,11 @@ def main() -> None:
     parser.add_argument("--field", action="append", default=[], help="a field that the JSON answer must have")
     parser.add_argument("--keep", action="store_true", help="keep connections until an answer says close")
     parser.add_argument("--header", action="append", default=[], help="'Name: value', sent with each request")
+    parser.add_argument("--answers", action="store_true", help="tell each answer, with its time since it was due")
     options = parser.parse_args()
     load = Load(
         options.urls, rate=options.rate, workers=options.workers, timeout=options.timeout, fields=options.field,
-        keep=options.keep, headers=options.header,
+        keep=options.keep, headers=options.header, answers=options.answers,
     )  # fmt: skip
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: load.stop())

@@ -4,10 +4,12 @@
 
 ``/`` counts a visit; ``/healthz`` answers 200 when the database answers, ``/alive`` always.  The database's address
 comes from the neighbours file, which is read again when it changes; the password from the secret file.
+``/work`` only costs a known amount of processor time: so scaling can be seen at work.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import random
@@ -40,6 +42,9 @@ to serve, or meets a slow database, must not open one for each request that wait
 
 ERRORS = float(os.environ.get("ERRORS", "0"))
 """Share of the visits that fail on purpose (0 to 1): so a canary can be seen at work."""
+
+WORK = 0.01
+"""Seconds of processor time for one `/work`."""
 
 POOL_TIMEOUT = 4
 """Seconds that a request waits for one of them."""
@@ -154,14 +159,17 @@ class Handler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
     neighbours: Neighbours
     pool: Pool
+    working = threading.Lock()
 
     def do_GET(self) -> None:
-        """Answer `/`, `/healthz` and `/alive`."""
+        """Answer `/`, `/work`, `/healthz` and `/alive`."""
         try:
             if self.path == "/healthz":
                 self.health()
             elif self.path == "/alive":
                 self.answer(200, {"alive": True})
+            elif self.path == "/work":
+                self.work()
             elif self.path.split("?")[0] == "/":
                 self.visit()
             else:
@@ -175,6 +183,14 @@ class Handler(BaseHTTPRequestHandler):
         with self.pool.connection(self.neighbours.database()) as connection, connection.cursor() as cursor:
             cursor.execute("select 1")
         self.answer(200, {"healthy": True})
+
+    def work(self) -> None:
+        """Compute for one request at a time, and outside the interpreter's lock, so that health checks get through."""
+        with self.working:
+            end = time.thread_time() + WORK
+            while time.thread_time() < end:
+                hashlib.sha256(bytes(1 << 15))
+        self.answer(200, {"node": self.neighbours.document().get("node", socket.gethostname())})
 
     def visit(self) -> None:
         """Count a visit and tell who served it."""
