@@ -68,6 +68,7 @@ class Policy:
     pids: int = 512
     log_size: str = "10m"
     log_files: int = 3
+    docker_stats: bool = True
     gone_logs: int = 200
     gone_log_age: float = 86_400.0
 
@@ -166,25 +167,28 @@ def sandbox_name(node: str) -> str:
 
 
 def sandbox_config(
-    node: str, labels: Mapping[str, str], sysctls: Mapping[str, str] | None = None, *, ipv6: bool
+    node: str, labels: Mapping[str, str], sysctls: Mapping[str, str] | None = None, *, ipv6: bool, stats: bool = True
 ) -> dict[str, Any]:
     """Return the API document of a node's sandbox; `ipv6`: the kernel has IPv6, which is then switched off.
 
     Of `sysctls` it gets those of the network, which belong to its namespace.
 
-    The workload gets the sandbox's host name with its network.  `NetworkDisabled` would spare the engine a third of its
-    work at a start, but then `docker stats` shows nothing of the workload.
+    The workload gets the sandbox's host name with its network.  Without `stats` the engine's own network code is left
+    out, which is more than half of the work to start a sandbox, and `docker stats` shows nothing of the workload.
     """
     ours = {**SANDBOX_SYSCTLS, **(SANDBOX_SYSCTLS_IPV6 if ipv6 else {})}
     return {
         "Image": SANDBOX_IMAGE,
         "Hostname": node,
+        "NetworkDisabled": not stats,
         "Labels": dict(labels),
         "HostConfig": {
             "NetworkMode": "none",
             "Sysctls": {**_sysctls(sysctls or {}, network=True), **ours},
             "CapDrop": ["ALL"],
-            "SecurityOpt": ["no-new-privileges"],
+            # A filter would be compiled anew for each sandbox, whose one program is ours and reads nothing.
+            "SecurityOpt": ["no-new-privileges", "seccomp=unconfined"],
+            "IpcMode": "none",
             "ReadonlyRootfs": True,
             "Memory": SANDBOX_MEMORY,
             "MemorySwap": SANDBOX_MEMORY,

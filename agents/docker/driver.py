@@ -82,10 +82,10 @@ class DockerDriver(HostDriver):
         self._secrets = secrets
         self._network = Network(owner.alias)
         self._files = NodeFiles(state_dir / "nodes")
-        self._sandboxes = Sandboxes(engine, owner)
+        policy = policy or Policy()
+        self._sandboxes = Sandboxes(engine, owner, stats=policy.docker_stats)
         self._plugs = Plugs(self._network, self._vlans_in_use)
         self._nics = NicWatch(self._network.host_nics, self._nics_changed)
-        policy = policy or Policy()
         self._commands = Commands(engine, state_dir / "commands", stop_grace)
         gone = GoneLogs(state_dir / "logs", policy.gone_logs, policy.gone_log_age)
         self._inside = DockerInside(engine, self._workload, self._commands, gone)

@@ -32,7 +32,9 @@ _log = logging.getLogger(__name__)
 class Sandboxes:
     """Makes sandboxes, and their image where the host has none. Raises DockerError."""
 
-    def __init__(self, engine: DockerEngine, owner: Owner) -> None:
+    def __init__(self, engine: DockerEngine, owner: Owner, *, stats: bool = True) -> None:
+        """With `stats`, `docker stats` shows the workloads that join them."""
+        self._stats = stats
         self._engine = engine
         self._owner = owner
         self._image = asyncio.Lock()
@@ -42,7 +44,8 @@ class Sandboxes:
     async def create(self, node: str, tx: str, sysctls: Mapping[str, str]) -> str:
         """Make the sandbox of a node and return its id; DockerError `conflict`: the name is in use."""
         await self.ensure_image()
-        config = sandbox_config(node, self._owner.labels(SANDBOX, node, tx), sysctls, ipv6=self._ipv6)
+        labels = self._owner.labels(SANDBOX, node, tx)
+        config = sandbox_config(node, labels, sysctls, ipv6=self._ipv6, stats=self._stats)
         try:
             return await self._engine.create(sandbox_name(node), config)
         except DockerError as error:

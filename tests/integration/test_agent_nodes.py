@@ -125,6 +125,17 @@ async def test_a_check_needs_the_engine_only_to_run_a_command(agent: Agent, monk
             await agent.driver.probe(replace(spec, health=Health("command", command=("true",))))
 
 
+async def test_a_node_without_docker_stats_has_its_own_network_and_name(host: DockerHost, agent: Agent) -> None:
+    agent.driver._sandboxes._stats = False
+    await agent.add("t1", node_spec())
+    assert host.inspect("shop-app-1.sandbox")["Config"]["NetworkDisabled"]
+    host.client.restart("shop-app-1", timeout=0)
+    script = "cat /proc/sys/kernel/hostname /proc/net/dev /proc/self/status"
+    seen = (await agent.driver._engine.execute("shop-app-1", ["sh", "-c", script], 30)).output
+    assert seen.startswith("shop-app-1\n") and "fab0:" in seen and "eth0:" not in seen
+    assert "Seccomp:\t2" in seen, "only its sandbox does without a filter"
+
+
 async def test_repeats_find_what_stands(host: DockerHost, agent: Agent) -> None:
     tx = agent.transaction("t1", operation([node_spec()], admit={"nodes": ["shop-app-1"]}))
     await agent.participant.prepare(tx)
