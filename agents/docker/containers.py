@@ -186,8 +186,7 @@ def sandbox_config(
             "NetworkMode": "none",
             "Sysctls": {**_sysctls(sysctls or {}, network=True), **ours},
             "CapDrop": ["ALL"],
-            # A filter would be compiled anew for each sandbox, whose one program is ours and reads nothing.
-            "SecurityOpt": ["no-new-privileges", "seccomp=unconfined"],
+            "SecurityOpt": ["no-new-privileges"],
             "IpcMode": "none",
             "ReadonlyRootfs": True,
             "Memory": SANDBOX_MEMORY,

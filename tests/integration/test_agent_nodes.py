@@ -133,7 +133,7 @@ async def test_a_node_without_docker_stats_has_its_own_network_and_name(host: Do
     script = "cat /proc/sys/kernel/hostname /proc/net/dev /proc/self/status"
     seen = (await agent.driver._engine.execute("shop-app-1", ["sh", "-c", script], 30)).output
     assert seen.startswith("shop-app-1\n") and "fab0:" in seen and "eth0:" not in seen
-    assert "Seccomp:\t2" in seen, "only its sandbox does without a filter"
+    assert "Seccomp:\t2" in seen
 
 
 async def test_repeats_find_what_stands(host: DockerHost, agent: Agent) -> None:
