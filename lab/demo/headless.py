@@ -75,6 +75,7 @@ async def picture(world: World) -> Picture:
 
 async def run(world: World, urls: Sequence[str], fields: Sequence[str], note: Note = quiet) -> HeadlessResult:
     """The whole of it. The daemons are started again whatever happens. Raises `WorldError` or `LoadError`."""
+    await world.settled()
     stations = await world.stations()
     before = await picture(world)
     await world.stop(*world.daemons)

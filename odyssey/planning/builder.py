@@ -119,6 +119,11 @@ class Builder:
         }  # fmt: skip
         return {**data, "reason": self.reason} if self.reason else data
 
+    def untouched(self, key: str) -> bool:
+        """Whether the steps so far leave the nodes and the rollout of a network as they are."""
+        before, now = self._before, self.now
+        return before.nodes_of(key) == now.nodes_of(key) and before.rollout(key) == now.rollout(key)
+
     def reachable(self, node: NodeState) -> bool:
         """Tell whether the agent of a node can take part."""
         return node.host in self.now.present

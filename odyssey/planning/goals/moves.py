@@ -64,7 +64,8 @@ class StartGoal(MoveGoal):
         if wanted := [(network, ordinal) for ordinal in ordinals if ordinal is not None]:
             start(builder, Allocator(builder.now), wanted, STANDBY)
         # Whoever changes the platform just now does not know of this node, and may remove its network.
-        return builder.now.reserved & {platform_document(self.platform)}
+        both = {platform_document(self.platform), network_document(network.key)}
+        return both if both <= builder.now.reserved else ()
 
 
 @dataclass(frozen=True)

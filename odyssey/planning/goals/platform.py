@@ -61,10 +61,12 @@ class ApplyGoal(Goal):
             _require_settled(builder, [network.key for network in leaving])
             builder.counts |= {network.key: 0 for network in leaving}
         meanwhile = between(before, wanted)
+        aside = _unconcerned(builder, before, wanted).difference(rolling)
+        own = {one.key for one in wanted.networks.values() if one.key in aside and wanted.automatic(one)}
 
         def target(network: Network) -> Target:
             # The orchestrator starts what is missing, from what is wanted now.
-            if network.key in rolling and builder.now.rollout(network.key).state != PAUSED:
+            if network.key in own or (network.key in rolling and builder.now.rollout(network.key).state != PAUSED):
                 return Target(network, builder.counts[network.key])
             return to_count(builder.now, network, builder.counts[network.key])
 
@@ -76,16 +78,16 @@ class ApplyGoal(Goal):
         grow(builder, [[network for network in tier if network not in leaving] for tier in tiers], target)
         retire(builder, [node for network in leaving for node in builder.now.standby(network.key)])
         shrink(builder, reversed(tiers), target)
-        settle(builder, keys_of(wanted))
+        settle(builder, [key for key in keys_of(wanted) if key not in own])
         standing = meanwhile if rolling else wanted
         later = wanted if standing.document != wanted.document else None
         store_platform(builder, standing, later=later, counts=True)
-        keep_standby(builder, wanted.networks.values())
+        keep_standby(builder, [one for one in wanted.networks.values() if one.key not in own])
         builder.notes += ceilings(wanted)
         rollouts = {key: builder.now.rollout(key) for key in keys_of(wanted)}
         if watched := {key: rollout.to for key, rollout in rollouts.items() if rollout.active}:
             builder.wait(WatchStep(watched))
-        return locks
+        return locks.difference(map(network_document, filter(builder.untouched, aside)))
 
     def undone(self, before: Snapshot) -> Goal:
         return _restored(self.platform, before)
@@ -133,6 +135,17 @@ class RemovePlatformGoal(Goal):
 
     def undone(self, before: Snapshot) -> Goal:
         return _restored(self.platform, before)
+
+
+def _unconcerned(builder: Builder, before: Platform | None, wanted: Platform) -> set[str]:
+    """The networks of a platform that scales by itself, and of which an apply changes neither definition nor count.
+
+    They go on scaling while it works on others, and what they are in the middle of is no business of it.
+    """
+    if before is None or builder.options.new_volumes or not any(map(wanted.automatic, wanted.networks.values())):
+        return set()
+    same = (one.key for name, one in wanted.networks.items() if before.networks.get(name) == one)
+    return {key for key in same if builder.counts[key] == builder.now.networks[key].count}
 
 
 def _needed(now: Snapshot, platform: str, users: Mapping[str, Iterable[tuple[str, str]]]) -> Fault:

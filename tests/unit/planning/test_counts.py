@@ -11,7 +11,7 @@ import schemas
 from odyssey.planning.goals import CountGoal, StartGoal, plan
 from tests.unit.deciding.test_scaling import APP, CPU, DB, scaling
 from tests.unit.planning.wishes import apply_platform, remove_platform, scale_network
-from tests.unit.planning.worlds import Json, World, inventory, refusal, running, snapshot, titles
+from tests.unit.planning.worlds import Json, World, inventory, network, refusal, running, snapshot, titles
 
 
 def steps(metric: str, above: float, below: float, **more: str) -> Json:
@@ -84,3 +84,13 @@ def test_a_refill_and_the_removal_of_its_platform_exclude_each_other() -> None:
     assert plan(state.expecting(started.placements()), removal).locks & started.locks
     locks = plan(state, removal).locks
     assert plan(replace(state, reserved=locks), refill).locks & locks
+
+
+def test_an_apply_leaves_a_network_alone_that_is_scaling_and_does_not_lock_it() -> None:
+    world = running(document := scaling(CPU, standby=1))
+    world.reach(CountGoal("shop", "app", 1, 4, "load"))
+    assert not world.wish(apply_platform(document)).steps
+    document["networks"]["cache"] = network(3)
+    made = world.wish(apply_platform(document))
+    assert titles(made.steps) == ["change platform shop", "start shop-cache-1"]
+    assert {name for name in made.locks if name.startswith("network/")} == {"network/shop/cache"}
