@@ -96,11 +96,13 @@ def of_threshold(threshold: Threshold, network: Network, state: Snapshot, load: 
         values = [] if value is None else [value]
         # An alert that never fired tells nothing, and that is good news.
         blind = f"nobody publishes {threshold.metric}" if value is None and threshold.shrinks and count else ""
+    elif not count:  # the last node is about to go, and what it uses while idle must not bring it back
+        values, blind = [], ""
     else:
         values = [value for node in nodes if (value := load.value(node, threshold.metric)) is not None]
         if values:  # nodes of a silent agent serve on, and get their share
             values += [_OVER["mean"](values)] * sum(load.age(node) > STALE for node in nodes)
-        blind = load.blind(nodes, threshold.metric) if nodes or not count else "no node serves"
+        blind = load.blind(nodes, threshold.metric) if nodes else "no node serves"
     value = _OVER[threshold.over](values) if values else None
     if value is None:
         wanted = 0

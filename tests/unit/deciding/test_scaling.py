@@ -157,6 +157,15 @@ def test_the_last_node_goes_by_connections_alone_and_a_first_packet_admits_one_a
     assert not loaded.world.state.admitted(APP)
 
 
+def test_the_last_node_does_not_ask_for_itself_while_it_waits_to_be_withdrawn() -> None:
+    loaded = Loaded(scaling(CPU, min=0, idle=10, standby=1))
+    loaded.demand, loaded.moves, loaded.cpu = Demand(woken=True), False, 3
+    assert loaded.go(1) == 1
+    loaded.demand = Demand()
+    loaded.go(15)
+    assert [count for _, _, count in loaded.changes] == [1, 0]
+
+
 def test_events_are_values_and_one_that_is_missing_keeps_only_what_could_shrink() -> None:
     loaded = Loaded(scaling(CPU, {"metric": "event.Slow", "above": {"value": 0}, "upAfter": 5}))
     loaded.demand = Demand({"event.Slow": 1})
