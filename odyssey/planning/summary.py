@@ -43,8 +43,9 @@ def _all(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     yield from _compare("scaling", _holds(before), _holds(after), str, lambda _, new: str(new), "by itself again")
     yield from _rollouts(before, after)
     yield from _compare("service", _services(before), _services(after), _service_text, _service_change)
-    for kind, word in (("policy", "policy"), ("expose", "exposure"), ("reach", "reach")):
-        yield from _compare(word, _intents(before, kind), _intents(after, kind), _ports_text)
+    if before.platforms != after.platforms:  # no admission has to wait for the policies of the whole cluster
+        for kind, word in (("policy", "policy"), ("expose", "exposure"), ("reach", "reach")):
+            yield from _compare(word, _intents(before, kind), _intents(after, kind), _ports_text)
     yield from _compare("node", before.nodes, after.nodes, _node_text, _node_change)
     yield from volume_changes(before, after)
 
