@@ -83,6 +83,8 @@ class ControllerParticipant(Participant):
             raise Refused("; ".join(map(str, refused.refusals))) from refused
         if one.dark and (failed := self._that_matter(await self.switches.bring_all())):
             raise Refused("; ".join(failed.values()))
+        if not one.dark and one.stages.keys() == {"admit"}:  # no node has to start, so the decision is near
+            self.switches.expect(outcome)
         return Effect(detail={"entries": self._counts()})
 
     async def _require_switches(self, now: Compilation, outcome: Compilation) -> None:

@@ -21,7 +21,7 @@ from typing import Any
 from os_ken.ofproto import ofproto_v1_3, ofproto_v1_3_parser
 
 from controller.entries import texts
-from controller.entries.changes import Change, MeterChange
+from controller.entries.changes import Change, FlowChange, MeterChange
 from controller.openflow import batched, device, ports, replies, wire
 from controller.openflow.datapath import DEAD, MAIN, PairSocket, RepairedDatapath
 from controller.openflow.oxm import Malformed
@@ -71,6 +71,15 @@ class _Request:
     parts: list[Any] = field(default_factory=list)
 
 
+@dataclass(frozen=True, slots=True)
+class _Bundle:
+    """Changes that a switch holds and has not made; ``sent`` are their transaction ids."""
+
+    number: int
+    changes: Sequence[Change]
+    sent: range
+
+
 class OpenFlowChannel(Channel):
     """A switch over os-ken; make it with ``open``."""
 
@@ -81,6 +90,7 @@ class OpenFlowChannel(Channel):
         self._role: ControllerRole | None = None
         self._next_xid = FIRST_XID
         self._bundles = itertools.count(1)
+        self._staged: dict[int, _Bundle] = {}  # by the identity of their changes
         self._requests: dict[int, _Request] = {}
         self._refusals: dict[int, Any] = {}  # errors that answer a message of ours, by xid
         self._port_listener: Callable[[PortChange], None] = lambda change: None
@@ -316,6 +326,9 @@ class OpenFlowChannel(Channel):
         if self.delivery is not None:
             await batched.apply(self, changes, self.delivery)
             return
+        if id(changes) in self._staged:
+            await self._commit(self._staged.pop(id(changes)))
+            return
         meters = [change for change in changes if isinstance(change, MeterChange)]
         await self.send([change for change in meters if change.op != "-"])
         await self.apply_bundle([change for change in changes if not isinstance(change, MeterChange)])
@@ -333,8 +346,19 @@ class OpenFlowChannel(Channel):
 
     async def apply_bundle(self, changes: Sequence[Change]) -> None:
         """Make changes of entries and groups in one atomic bundle; raises ChannelError, and then nothing changed."""
-        if not changes:
-            return
+        if changes:
+            await self._commit(await self._fill(changes))
+
+    async def stage(self, changes: Sequence[Change]) -> None:
+        self._require_master()
+        if self.delivery is None and all(isinstance(change, FlowChange) for change in changes):
+            self._staged[id(changes)] = await self._fill(changes)
+
+    async def unstage(self, changes: Sequence[Change]) -> None:
+        if id(changes) in self._staged:
+            await self._discard(self._staged.pop(id(changes)).number)
+
+    async def _fill(self, changes: Sequence[Change]) -> _Bundle:
         bundle = next(self._bundles)
         seconds = ANSWER_SECONDS + SECONDS_PER_ENTRY * len(changes)
         opens = self._bundle(bundle, _O.ONF_BCT_OPEN_REQUEST)
@@ -347,14 +371,21 @@ class OpenFlowChannel(Channel):
             await self._ask([_P.OFPBarrierRequest(self._datapath)], seconds, pieces)
             self._raise_refusals(sent, changes)
         except ChannelError:
-            with contextlib.suppress(ChannelError):
-                await self._ask([self._bundle(bundle, _O.ONF_BCT_DISCARD_REQUEST)], ANSWER_SECONDS)
+            await self._discard(bundle)
             raise
+        return _Bundle(bundle, changes, sent)
+
+    async def _discard(self, bundle: int) -> None:
+        with contextlib.suppress(ChannelError):
+            await self._ask([self._bundle(bundle, _O.ONF_BCT_DISCARD_REQUEST)], ANSWER_SECONDS)
+
+    async def _commit(self, bundle: _Bundle) -> None:
+        seconds = ANSWER_SECONDS + SECONDS_PER_ENTRY * len(bundle.changes)
         try:
-            commits = self._bundle(bundle, _O.ONF_BCT_COMMIT_REQUEST)
+            commits = self._bundle(bundle.number, _O.ONF_BCT_COMMIT_REQUEST)
             await self._ask([commits, _P.OFPBarrierRequest(self._datapath)], seconds)
         except ChannelError:
-            self._raise_refusals(sent, changes)
+            self._raise_refusals(bundle.sent, bundle.changes)
             raise
 
     def _bundle(self, number: int, step: int) -> Any:

@@ -112,6 +112,17 @@ class Channel(ABC):
         """
 
     @abstractmethod
+    async def stage(self, changes: Sequence[Change]) -> None:
+        """Send changes without making them, where the switch can hold them: ``apply`` of this object only commits.
+
+        Raises ChannelError.  Else ``unstage`` has to follow.
+        """
+
+    @abstractmethod
+    async def unstage(self, changes: Sequence[Change]) -> None:
+        """Let the switch forget what was staged, unless it was applied."""
+
+    @abstractmethod
     async def read_flows(self, cookie: int = 0, mask: int = 0) -> FlowReading:
         """Read the entries whose cookie agrees with ``cookie`` in the bits of ``mask``; raises ChannelError."""
 

@@ -11,14 +11,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from functools import partial
+from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
 from controller.compile.compiler import Compilation, device_faults
-from controller.entries.changes import Change
 from controller.entries.flows import TableSet
-from controller.entries.rounds import Round, rounds
 from controller.intent.fabric import Intent, Refusal
 from controller.switches.admission import Admission, Mistaken, mistaken
 from controller.switches.channel import Channel, ChannelError, ControllerRole, FlowReading
@@ -27,6 +24,7 @@ from controller.switches.counters import Tally
 from controller.switches.portwatch import PortWatch
 from controller.switches.rerouting import Rerouting
 from controller.switches.tenure import Tenure
+from controller.switches.update import Staging, Update
 from rdmp.rpc import RpcError
 
 _log = logging.getLogger(__name__)
@@ -40,63 +38,6 @@ RETRY_SECONDS = 2.0
 STRANGER_SECONDS = 5.0
 #: How often an update is begun because another controller took a switch, without being its leader, or one was lost.
 TRIES = 2
-
-
-class Update:
-    """One update of several switches, whose locks are held: the rounds of ``controller/entries/rounds.py``.
-
-    A round in which a switch of the intent fails is the last one: the next could let in what that switch does not
-    deliver yet.  One that leaves the inventory delivers nothing any more: the others go on without it.
-    """
-
-    def __init__(self, connections: Mapping[str, SwitchConnection], target: Compilation) -> None:
-        self._connections = connections
-        self._target = target
-        self._failed: dict[str, str] = {}
-        self._made: dict[str, list[Change]] = {}
-
-    async def run(self, applied: Callable[[Intent], None]) -> dict[str, str]:
-        """Carry it out, tell ``applied``, and read back; returns what failed, by switch."""
-        await self._everywhere(self._connections, lambda name: self._connections[name].ensure_known())
-        ready = [name for name in self._connections if name not in self._failed]
-        before = {name: await self._connections[name].ensure_known() for name in ready}
-        for changes in rounds(before, self._target.tables, self._target.is_egress, self._target.ending):
-            await self._everywhere(self._unfailed(changes), partial(self._apply, changes))
-            if self._failed.keys() & changes.keys() & self._target.tables.keys():
-                for name in self._made:  # nothing was read back: the next try looks first
-                    self._connections[name].known = None
-                return self._failed
-        applied(self._target.intent)
-        await self._everywhere(self._unfailed(ready), self._confirm)
-        await self._everywhere(self._unfailed(ready), self._set_ports)
-        return self._failed
-
-    def _unfailed(self, names: Iterable[str]) -> list[str]:
-        return [name for name in names if name not in self._failed]
-
-    async def _set_ports(self, name: str) -> None:
-        inventory = self._target.intent.inventory
-        if inventory is not None and name in inventory.switches:
-            await self._connections[name].set_ports(inventory.switches[name], inventory.station_ports(name))
-
-    async def _apply(self, changes: Round, name: str) -> None:
-        self._made.setdefault(name, []).extend(changes[name])
-        await self._connections[name].apply(changes[name])
-
-    async def _confirm(self, name: str) -> None:
-        wanted = self._target.tables.get(name, TableSet())
-        await self._connections[name].confirm(self._made.get(name, ()), wanted)
-
-    async def _everywhere(self, names: Iterable[str], work: Callable[[str], Awaitable[object]]) -> None:
-        """Do something on several switches at once and note what failed."""
-
-        async def attempt(name: str) -> None:
-            try:
-                await work(name)
-            except ChannelError as error:
-                self._failed[name] = str(error)
-
-        await asyncio.gather(*(attempt(name) for name in names))
 
 
 class Switches:
@@ -118,6 +59,7 @@ class Switches:
         self._foreign: dict[str, int] = {}  # what was last told of foreign entries, by switch
         self._arrived = asyncio.Event()  # a switch connected
         self._updating = asyncio.Lock()  # one update over all switches at a time
+        self._staging = Staging()
 
     @property
     def target(self) -> Compilation:
@@ -400,6 +342,12 @@ class Switches:
 
         await asyncio.gather(*(stand(connection) for connection in self._recognisable()))
 
+    def expect(self, target: Compilation) -> None:
+        """Get ready for an intent that may be decided in a moment; no switch is changed, and nothing waited for."""
+        there = (self.connection(name) for name in target.tables)
+        if ours := {one.name: one for one in there if one is not None and one.is_master(self._tenure)}:
+            self._staging.begin(ours, target)
+
     async def bring_all(self) -> dict[str, str]:
         """Bring every connected switch to the intent, round by round; returns what failed, by switch.
 
@@ -432,7 +380,7 @@ class Switches:
                     connection.channel.delivery = self._target().delivery(name)
             failed |= await self._become_master(there)
             ours = {name: one for name, one in there.items() if one.is_master(self._tenure)}
-            failed |= await Update(ours, self._target()).run(self.on_applied)
+            failed |= await Update(ours, self._target()).run(self._staging, self.on_applied)
             taken = any(one.role is None for one in ours.values())
             lost = any(name in failed and self._connections.get(name) is not one for name, one in ours.items())
         return {name: reason for name, reason in failed.items() if name in wanted}, taken or lost

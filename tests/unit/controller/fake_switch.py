@@ -100,6 +100,12 @@ class FakeSwitch(Channel):
         else:
             self.tables = patched(self.tables, changes)
 
+    async def stage(self, changes: Sequence[Change]) -> None:
+        self._check()
+
+    async def unstage(self, changes: Sequence[Change]) -> None:
+        pass
+
     async def read_flows(self, cookie: int = 0, mask: int = 0) -> FlowReading:
         self._check()
         self.reads.append((cookie, mask))
