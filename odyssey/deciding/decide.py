@@ -91,7 +91,7 @@ def decide(outlook: Outlook) -> Decisions:
         network = outlook.state.network(key)
         if network is None or network_document(key) in outlook.state.reserved:
             continue
-        if any(node.host in outlook.lost for node in outlook.state.nodes_of(key)):
+        if any(node.host in outlook.lost and not outlook.state.drained(node) for node in outlook.state.nodes_of(key)):
             continue  # what starts now would hear of nodes that are just being taken out
         goals += _drained(outlook, network)
         if uninformed := list(_uninformed(outlook, network)):
@@ -162,7 +162,7 @@ def _lost(outlook: Outlook) -> Iterator[Decision]:
     """Nodes on lost hosts are taken out of the switches at once, whatever else goes on."""
     state = outlook.state
     for host, reason in outlook.lost.items():
-        keys = sorted({node.key for node in state.nodes.values() if node.host == host})
+        keys = sorted({node.key for node in state.nodes.values() if node.host == host and not state.drained(node)})
         free = [key for key in keys if not _concerned(state, key) & state.reserved]
         if free:
             yield Decision(FenceGoal(host, tuple(free), reason), reason, f"fence {host}")
@@ -195,6 +195,7 @@ def terms_of(outlook: Outlook, network: Network) -> Terms:
         unavailable=unavailable + _stopping(outlook, network),
         canary=network.update.canary.nodes if rollout.state == CANARY and network.update.canary is not None else None,
         paused=rollout.state == PAUSED or held_back(outlook, network) is not None,
+        in_order=network.stateful and not network.clustered,
     )
 
 
@@ -378,6 +379,5 @@ def _closed(outlook: Outlook) -> Iterator[Decision]:
         whole = all(len(state.admitted(key)) >= state.networks[key].count for key in keys)
         if not keys or not whole or any(state.rollout(key).state != DONE for key in keys) or held & state.reserved:
             continue
-        counts = {network.name: state.networks[network.key].count for network in platform.networks.values()}
         reason = f"the old nodes of {name} have gone, and what only they needed can be closed"
-        yield Decision(ApplyGoal(platform.document, counts), reason, f"close {name}")
+        yield Decision(ApplyGoal(platform.document, {}), reason, f"close {name}")

@@ -40,7 +40,8 @@ class Terms:
     """What is wanted: `count` admitted nodes of revision `wanted`, and `standby` ones of revision `safe`.
 
     At most `surge` more than wanted are admitted, and at most `unavailable` fewer serve. `canary` is how many nodes may
-    have the wanted revision at most, None: all. While `paused` nobody gets it.
+    have the wanted revision at most, None: all. While `paused` nobody gets it. Nodes that are too many go
+    `in_order`, from the highest down, where each has data of its own; else those first that do not serve.
     """
 
     count: int
@@ -51,6 +52,7 @@ class Terms:
     unavailable: int = 0
     canary: int | None = None
     paused: bool = False
+    in_order: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,9 +157,10 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     # Until the canary is judged so many old ones stay.
     spared = 0 if terms.canary is None else max(0, terms.count - terms.canary)
     names: list[str] = []
-    beyond = len(keep) - terms.count - (terms.surge if terms.paused else 0)  # those stay that prove themselves
-    highest = keep[::-1]  # of equals those go first, as they do by a call
-    surplus = sorted(highest, key=lambda member: (member.serves, member.proven))[: max(0, beyond)]
+    proving = terms.paused and terms.count and any(member.revision == terms.wanted for member in keep)
+    beyond = len(keep) - terms.count - (terms.surge if proving else 0)
+    highest = keep[::-1]
+    surplus = sorted(highest, key=lambda one: () if terms.in_order else (one.serves, one.proven))[: max(0, beyond)]
     for member in (*sorted(leave, key=lambda one: one.serves), *(() if leave else surplus)):
         if not member.known or (member in old and len(old) <= spared):
             continue

@@ -90,7 +90,8 @@ class Recommendation:
 
 def of_threshold(threshold: Threshold, network: Network, state: Snapshot, load: Load) -> Recommendation:
     """What a threshold asks for."""
-    nodes, count = state.admitted(network.key), state.networks[network.key].count
+    count = state.networks[network.key].count
+    nodes = state.admitted(network.key) if count else ()  # the last one is about to go, and still uses a little
     if threshold.published:
         value = load.demands.get(network.key, Demand()).metrics.get(threshold.metric)
         values = [] if value is None else [value]
@@ -120,13 +121,14 @@ def of_threshold(threshold: Threshold, network: Network, state: Snapshot, load: 
 
 
 def of_connections(network: Network, state: Snapshot, load: Load) -> Recommendation:
-    """One node while somebody is connected or tries to, for a network that may have none."""
+    """One node while somebody is connected or tries to, or a revision has to prove itself."""
     nodes, count = state.admitted(network.key), state.networks[network.key].count
     used = any(load.value(node, metric) for node in nodes for metric in ACTIVITY)
     # Once it is decided that the last node goes, only a new connection changes that.
     wanted = load.demands.get(network.key, Demand()).woken or bool(count and (used or not nodes))
-    blind = load.blind(nodes, *ACTIVITY)
-    return Recommendation("a connection", "connection", int(wanted), None, 0, network.scale.idle, blind)
+    blind, proving = load.blind(nodes, *ACTIVITY), state.rollout(network.key).moving
+    rule = "an update" if proving else "a connection"
+    return Recommendation(rule, "connection", int(wanted or proving), None, 0, network.scale.idle, blind)
 
 
 def watched(network: Network) -> dict[str, float]:

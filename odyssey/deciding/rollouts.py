@@ -35,7 +35,9 @@ def turn(outlook: Outlook, network: Network, members: Sequence[Member]) -> Turn 
     if not rollout.active or rollout.state == PAUSED:
         return None
     admitted = [member for member in members if member.phase == ADMITTED]
-    count = outlook.state.networks[network.key].count
+    count, hold = outlook.state.networks[network.key].count, outlook.state.networks[network.key].hold
+    if network.wakes and not count and (hold is None or not hold.lasts(outlook.now)):
+        return None  # it is being woken: a revision without a node has proved nothing
     there = len(admitted) >= count and all(one.revision == rollout.wanted and one.proven for one in admitted)
     if rollout.state == UNDOING:
         return _undone(outlook, network, rollout, there=there)

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 
 from odyssey.deciding.recommendations import STALE, Demand, Load, Recommendation, of_connections, of_threshold
 from odyssey.model.platform import Network
+from odyssey.model.revisions import CANARY
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.thresholds import DOWN_AFTER
 from odyssey.planning.counts import users_first
@@ -107,6 +108,7 @@ def scale(state: Snapshot, load: Load, before: Mapping[str, Standing], time: flo
                 found[key] = replace(standing, reason=str(hold))
                 continue
             standing = _grown(network, standing) or _shrunk(network, standing, load.now)
+            standing = _compared(network, standing, state)
             wishes[key] = max(standing.count, standing.was)
             found[key] = _carried(network, standing, state, counts)
             counts[key] = max(found[key].count, standing.was)
@@ -135,7 +137,7 @@ def _remembered(before: Standing | None, count: int, asked: Sequence[Recommendat
     """A standing that changes nothing, with the history so far. A rule that was changed begins anew."""
 
     def name(one: Recommendation) -> object:
-        return one.rule, one.up_after, one.down_after
+        return one.trigger if one.trigger == "connection" else one.rule, one.up_after, one.down_after
 
     old = {name(window.newest): window for window in before.windows} if before is not None else {}
     windows = tuple(Window.after(old.get(name(one)), one, now) for one in asked)
@@ -184,6 +186,15 @@ def _shrunk(network: Network, standing: Standing, now: float) -> Standing:
     elif first.nodes < count:
         reason += f"; scale.min is {least}"
     return replace(standing, reason=reason)
+
+
+def _compared(network: Network, standing: Standing, state: Snapshot) -> Standing:
+    """The same with an old node left beside a canary that is not judged yet."""
+    if (canary := network.update.canary) is None or state.rollout(network.key).state != CANARY:
+        return standing
+    if standing.count >= (least := min(standing.was, canary.nodes + 1)):
+        return standing
+    return replace(standing, count=least, reason=f"{standing.reason}; but its canary is compared with an old node")
 
 
 def _carried(network: Network, standing: Standing, state: Snapshot, counts: Mapping[str, int]) -> Standing:

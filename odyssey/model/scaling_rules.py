@@ -34,6 +34,9 @@ def scaling_faults(network: Network, platform: Platform, inventory: Inventory) -
         yield fault(network_path(name, "thresholds"), "only above", expected)
     if network.wakes and (why := _never_wakes(network, platform, inventory)) is not None:
         yield fault(network_path(name, "scale", "min"), 0, f"at least 1, or nothing could wake it: {why}")
+    if network.wakes and network.stateful and not network.clustered and scale.standby:
+        expected = "0 with min 0 and volumes: a standby node has other data than the one that went to sleep"
+        yield fault(network_path(name, "scale", "standby"), scale.standby, expected)
     for number, threshold in enumerate(network.thresholds):
         for mark, expected in _threshold_faults(threshold, network):
             path = network_path(name, "thresholds", number, mark, *(() if mark == "target" else ("value",)))
@@ -53,7 +56,9 @@ def _never_wakes(network: Network, platform: Platform, inventory: Inventory) -> 
 
 def _threshold_faults(threshold: Threshold, network: Network) -> Iterator[tuple[str, str]]:
     """Which of its marks is wrong, and what is expected there."""
-    metric, above, below = threshold.metric, threshold.above, threshold.below
+    metric, below = threshold.metric, threshold.below
+    same = (one for one in network.thresholds if (one.metric, one.over) == (metric, threshold.over))
+    above = min((one.above for one in same if one.above is not None), default=None)
     if threshold.target is not None and metric in _NOT_SHARED:
         yield "target", f"above and below instead: more nodes need not lower {metric}, so it would climb to max"
     if "." not in metric:
@@ -67,8 +72,8 @@ def _threshold_faults(threshold: Threshold, network: Network) -> Iterator[tuple[
         return
     fewest = max(network.scale.min, 1)
     limit = above * fewest / (fewest + threshold.remove)
-    if not threshold.published and threshold.over == "mean" and below >= limit > 0:
-        bounce = f"else from {fewest + threshold.remove} nodes to {fewest} the mean passes {above:g}, and they return"
+    if not threshold.published and threshold.over != "sum" and below >= limit > 0:
+        bounce = f"else from {fewest + threshold.remove} nodes to {fewest} the value passes {above:g}, and they return"
         yield "below", f"less than {limit:g}: {bounce}"
     elif below >= above:
         yield "below", f"less than above, which is {above:g}"

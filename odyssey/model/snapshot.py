@@ -231,6 +231,10 @@ class Snapshot:
         """Draining nodes of a network by ordinal."""
         return self.nodes_of(key, DRAINING)
 
+    def drained(self, node: NodeState) -> bool:
+        """Whether somebody waits for the last connections of a node, and holds it meanwhile."""
+        return node.phase == DRAINING and f"node/{node.name}" in self.reserved
+
     def dependents(self, key: str) -> tuple[str, ...]:
         """Keys of the networks that depend on the network `key`, of all platforms, sorted."""
         return tuple(sorted(user for platform in self.platforms.values() for user in platform.users.get(key, ())))

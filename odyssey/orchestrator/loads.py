@@ -29,12 +29,14 @@ AGAIN = 1.0
 """Seconds until an agent is called again that did not answer."""
 _SCALING = "scaling.*.*"
 _PAGE = 1000
+_LARGEST = 1e18
 
 
 def flat(metrics: Mapping[str, Any]) -> dict[str, float]:
-    """A document of the schema ``node-metrics`` by the names that thresholds use."""
+    """A document of the schema ``node-metrics`` by the names that thresholds use, without what no sum could hold."""
     own = {f"{APP}{name}": value for name, value in metrics.get("app", {}).items()}
-    return {name: value for name, value in metrics.items() if name != "app"} | own
+    values = {**metrics, **own}.items()
+    return {name: value for name, value in values if isinstance(value, int | float) and abs(value) <= _LARGEST}
 
 
 class Reports:
@@ -144,7 +146,7 @@ class Demands:
             self._said = {key: said for key, said in self._said.items() if not key.startswith(gone)}
         # An older log has events that nobody checked.
         elif matches(_SCALING, event.topic) and schemas.valid("scaling-event", event.data):
-            values = {f"{EVENT}{name}": value for name, value in event.data.get("metrics", {}).items()}
+            values = flat({f"{EVENT}{name}": value for name, value in event.data.get("metrics", {}).items()})
             if "atLeast" in event.data:
                 values[event.publisher or ""] = event.data["atLeast"]
             until = datetime.fromisoformat(event.time).timestamp() + event.data["seconds"]

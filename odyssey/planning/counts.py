@@ -47,18 +47,29 @@ def carriers(snapshot: Snapshot, network: Network, count: int) -> dict[str, int]
 
 
 def applied(platform: Platform, snapshot: Snapshot, follow: Container[str]) -> dict[str, int]:
-    """The counts that an apply brings about, by name: of the document for those in `follow`, else as they are."""
+    """The counts that an apply brings about, by name: of the document for those in `follow`, else as they are.
+
+    Where a platform scales by itself, those that stay are left out: they may move while the apply goes on.
+    """
     counts = {}
     for name, network in platform.networks.items():
-        state = snapshot.networks.get(network.key)
-        current = network.scale.min if state is None else network.scale.clamp(state.count)
-        wanted = current if network.scale.count is None or name not in follow else network.scale.count
+        current = present(network, snapshot)
+        said = name in follow and not (platform.automatic(network) and snapshot.hold(network.key))
+        wanted = network.scale.count if said and network.scale.count is not None else current
         counts[network.key] = max(wanted, current) if platform.automatic(network) else wanted
     with suppress(ValueError):  # a cycle, which the plan refuses together with all other faults
         for network in users_first(platform):
             if snapshot.hold(network.key) is None and (needed := platform.needed(network.key, counts, standby=True)):
                 counts[network.key] = max(counts[network.key], network.scale.clamp(needed))
-    return {name: counts[network.key] for name, network in platform.networks.items()}
+    moving = snapshot.networks if any(map(platform.automatic, platform.networks.values())) else {}
+    changed = (key for key, count in counts.items() if key not in moving or moving[key].count != count)
+    return {key.partition("/")[2]: counts[key] for key in changed}
+
+
+def present(network: Network, snapshot: Snapshot) -> int:
+    """The count that a network has, as far as this definition allows it; `min` for a new one."""
+    state = snapshot.networks.get(network.key)
+    return network.scale.min if state is None else network.scale.clamp(state.count)
 
 
 def ceilings(platform: Platform) -> Iterator[str]:

@@ -72,7 +72,7 @@ async def test_a_breach_admits_a_standby_node_and_tells_its_workflow(orchestra: 
     assert workflow["trigger"]["kind"] == "threshold"
     assert [step["title"] for step in workflow["plan"]["steps"]] == ["admit standby shop-app-2"]
     schemas.check("workflow", await orchestra.serve("removePlatform", "plan", {"platform": "shop"}, dryRun=True))
-    everywhere(orchestra, cpu="nonsense")
+    everywhere(orchestra, cpu=1.7e308)
     assert "does not shrink blind" in (await explained(orchestra, wanted=0))["reason"]
 
 

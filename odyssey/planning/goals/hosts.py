@@ -74,7 +74,8 @@ class FenceGoal(Goal):
     def plan(self, builder: Builder) -> Iterable[str]:
         builder.reason = self.reason
         now = builder.now
-        if nodes := [node for key in self.networks for node in now.nodes_of(key) if node.host == self.host]:
+        there = (node for key in self.networks for node in now.nodes_of(key) if node.host == self.host)
+        if nodes := [node for node in there if not now.drained(node)]:  # nobody is sent to those anyway
             fence(builder, nodes, self.reason)
         return {network_document(one) for key in self.networks for one in (key, *now.dependents(key))}
 

@@ -4,19 +4,19 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from odyssey.model.faults import by_path, fault
-from odyssey.model.naming import network_document, network_key, platform_document, wanted_document
+from odyssey.model.naming import network_document, platform_document, wanted_document
 from odyssey.model.platform import Network, Platform
 from odyssey.model.reference_rules import users_elsewhere
 from odyssey.model.revisions import PAUSED
 from odyssey.model.rules import change_faults, platform_faults
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import ALL_PLATFORMS, Builder
-from odyssey.planning.counts import ceilings
+from odyssey.planning.counts import ceilings, present
 from odyssey.planning.documents import intent
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.nodes import grow, keep_standby, keys_of, network_tiers, retire, settle, shrink
@@ -30,7 +30,7 @@ from schemas import Fault
 
 @dataclass(frozen=True)
 class ApplyGoal(Goal):
-    """A platform is what this document says, each network with the admitted nodes that `counts` says."""
+    """A platform is what this document says, each network with the nodes that `counts` says, or that it has."""
 
     kind = "apply"
     document: Mapping[str, Any]
@@ -46,7 +46,9 @@ class ApplyGoal(Goal):
         if faults := platform_faults(wanted, builder.now) + change_faults(wanted, builder.now):
             raise PlanRefused(*faults)
         before = builder.now.platforms.get(wanted.name)
-        builder.counts = {network_key(wanted.name, name): count for name, count in self.counts.items()}
+        builder.counts = {
+            one.key: self.counts.get(name, present(one, builder.now)) for name, one in wanted.networks.items()
+        }
         locks = {ALL_PLATFORMS, platform_document(wanted.name), *map(network_document, keys_of(wanted))}
         # What nodes have that are to be replaced stays until they are: the orchestrator closes it afterwards.
         rolling = replaced(builder.now, wanted)
@@ -90,7 +92,7 @@ class ApplyGoal(Goal):
         return locks.difference(map(network_document, filter(builder.untouched, aside)))
 
     def undone(self, before: Snapshot) -> Goal:
-        return _restored(self.platform, before)
+        return _restored(self.platform, before, self.document["networks"].keys() - self.counts.keys())
 
     def leaves_a_shell(self, before: Snapshot, after: Mapping[str, Mapping[str, Any]]) -> bool:
         """A new platform without any node would hold VLANs and subnets."""
@@ -153,12 +155,12 @@ def _needed(now: Snapshot, platform: str, users: Mapping[str, Iterable[tuple[str
     return fault("$.platform", platform, f"a platform on which no other one stands: {'; '.join(dict.fromkeys(told))}")
 
 
-def _restored(name: str, before: Snapshot) -> Goal:
-    """The goal of a platform as it was."""
+def _restored(name: str, before: Snapshot, kept: Container[str] = ()) -> Goal:
+    """The goal of a platform as it was, but for the counts of the networks that are `kept`."""
     platform = before.wished(name)
     if platform is None:
         return RemovePlatformGoal(name)
-    counts = {network.name: before.networks[network.key].count for network in platform.networks.values()}
+    counts = {one.name: before.networks[one.key].count for one in platform.networks.values() if one.name not in kept}
     return ApplyGoal(platform.document, counts)
 
 

@@ -11,9 +11,11 @@ from typing import Any
 
 import pytest
 
+from odyssey.deciding.decide import decide
+from odyssey.deciding.mover import Member, Terms, move
 from odyssey.deciding.recommendations import Demand, Load, Report, watched
 from odyssey.deciding.scaling import Standing, scale
-from odyssey.planning.goals import CountGoal
+from odyssey.planning.goals import CountGoal, WithdrawGoal
 from odyssey.services import handle
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning.wishes import apply_platform, call
@@ -212,3 +214,51 @@ def test_on_a_noisy_load_curve_it_does_not_flap_and_is_rarely_overloaded(seed: i
     assert steps
     assert all(later - at >= 60 for (at, up), (later, down) in pairwise(steps) if up > 0 > down)
     assert overloaded / ticks < 0.02
+
+
+def changed(document: Json, **app: Any) -> Json:
+    return document | {"networks": document["networks"] | {"app": document["networks"]["app"] | app}}
+
+
+def test_the_last_node_does_not_wake_its_network_while_it_goes() -> None:
+    loaded = Loaded(scaling(CPU, min=0, idle=5, standby=1))
+    loaded.demand, loaded.moves, loaded.cpu = Demand(woken=True), False, 0.3
+    loaded.go(1)
+    loaded.demand = Demand()
+    loaded.go(20)
+    assert [count for _, _, count in loaded.changes] == [1, 0]
+
+
+@pytest.mark.parametrize(("failure", "state"), [("undo", "failed"), ("pause", "paused")])
+def test_an_update_wakes_a_network_so_that_a_bad_revision_is_found(failure: str, state: str) -> None:
+    loaded = Loaded(document := scaling(CPU, min=0, idle=5, standby=1))
+    loaded.cluster.breaks = lambda goal: goal.revision == 2
+    loaded.world.wish(apply_platform(changed(document, command=["bad"], update={"onFailure": failure})))
+    for _ in range(60):
+        loaded.cluster.step()
+        loaded.go(1, 1)
+    assert loaded.world.state.rollout(APP).state == state
+    assert [(node.phase, node.revision) for node in loaded.world.state.nodes_of(APP)] == [("standby", 1)]
+
+
+def test_an_old_node_stays_beside_a_canary() -> None:
+    loaded = Loaded(document := scaling(CPU))
+    loaded.say(count=4, hold=0)
+    loaded.world.wish(apply_platform(changed(document, command=["new"], update={"canary": {"wait": 600}})))
+    assert loaded.go(100, 1) == 2
+
+
+def test_of_nodes_with_data_the_highest_goes_however_the_others_are() -> None:
+    members = [Member("db-1", 1, "admitted", serves=False, proven=False), Member("db-2", 1, "admitted")]
+    assert move(members, Terms(1)).withdraw == ("db-1",)
+    assert move(members, Terms(1, unavailable=1, in_order=True)).withdraw == ("db-2",)
+
+
+def test_a_node_that_a_call_drains_keeps_no_other_one_on_its_lost_host() -> None:
+    cluster = Cluster(running(scaling(CPU, min=6)))
+    cluster.world.reach(WithdrawGoal("shop", "app", ("shop-app-6",), ""))
+    cluster.world.state = replace(cluster.world.state, reserved=frozenset({"node/shop-app-6"}))
+    cluster.lost = {(host := cluster.world.state.nodes["shop-app-6"].host): "lost"}
+    cluster.world.reach(decide(cluster.look()).goals[0].goal)
+    assert [node.name for node in cluster.world.state.nodes.values() if node.host == host] == ["shop-app-6"]
+    assert "start" in {one.goal.kind for one in decide(cluster.look()).goals}

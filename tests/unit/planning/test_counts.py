@@ -9,7 +9,7 @@ import pytest
 
 import schemas
 from odyssey.planning.goals import CountGoal, StartGoal, plan
-from tests.unit.deciding.test_scaling import APP, CPU, DB, scaling
+from tests.unit.deciding.test_scaling import APP, CPU, DB, changed, scaling
 from tests.unit.planning.wishes import apply_platform, remove_platform, scale_network
 from tests.unit.planning.worlds import Json, World, inventory, network, refusal, running, snapshot, titles
 
@@ -20,6 +20,7 @@ def steps(metric: str, above: float, below: float, **more: str) -> Json:
 
 @pytest.mark.parametrize(("document", "path", "told"), [
     (scaling(CPU, count=2), "scale.count", "each apply would undo"),
+    (changed(scaling(CPU, min=0, standby=1), volumes={"/data": {}}), "scale.standby", "other data"),
     (scaling(CPU, max=1), "scale.max", "more than scale.min"),
     (scaling(CPU, idle=5), "scale.idle", "min 0"),
     (scaling(steps("cpuPercent", 60, 50)), "thresholds[0].below.value", "less than 30"),
@@ -94,3 +95,23 @@ def test_an_apply_leaves_a_network_alone_that_is_scaling_and_does_not_lock_it() 
     made = world.wish(apply_platform(document))
     assert titles(made.steps) == ["change platform shop", "start shop-cache-1"]
     assert {name for name in made.locks if name.startswith("network/")} == {"network/shop/cache"}
+
+
+def test_neither_an_apply_that_is_planned_anew_nor_its_undo_takes_back_what_was_scaled_meanwhile() -> None:
+    world = running(document := scaling(CPU))
+    document["networks"]["cache"] = network(3)
+    before = world.state
+    goal = apply_platform(document).goal(before)
+    world.wish(scale_network("shop", "app", 3))
+    for one in (goal, goal.undone(before)):
+        assert one is not None
+        world.reach(one)
+        assert len(world.state.admitted(APP)) == 3
+
+
+def test_an_apply_does_not_overrule_a_hold() -> None:
+    document = scaling(CPU, ratio=0.5)
+    document["networks"]["db"]["scale"]["count"] = 3
+    world = running(document)
+    world.wish(scale_network("shop", "db", 1))
+    assert not world.wish(apply_platform(document)).steps
