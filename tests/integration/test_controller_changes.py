@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from controller.switches import switches
+from controller.switches import update
 from tests.changes.run import prepare_nodes, release_nodes, run
 from tests.integration.controller_harness import Controller
 from tests.integration.controller_support import Lab
@@ -34,6 +34,6 @@ async def test_a_thousand_changes_lose_and_leak_nothing(controller: Controller, 
 
 
 async def test_deleting_first_is_found(controller: Controller, nodes: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(switches, "rounds", delete_first)
+    monkeypatch.setattr(update, "rounds", delete_first)
     verdict = await run(controller, PLANTED, seed=1)
     assert verdict.lost
