@@ -25,7 +25,7 @@ LOOK_PAUSE = 0.25  # seconds between two looks for new nodes
 RETRY_PAUSE = 1.0  # seconds until the host is asked again for a node that does not run
 DEFECT_PAUSE = 30.0  # seconds until a node is measured again after an error that nobody expected
 PARALLEL_FINDS = 2  # questions to the host at once; transactions need it more
-TURN_SECONDS = 0.002  # of sampling, after which other work gets its turn
+TURN_SECONDS = 0.005  # of sampling, after which other work gets its turn
 
 _log = logging.getLogger(__name__)
 

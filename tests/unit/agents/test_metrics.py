@@ -1,0 +1,243 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Rates, reports, cgroup trees, and sources that misbehave."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import sys
+import threading
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, nullcontext
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import schemas
+from agents.metrics import MetricSource, NodeHandle
+from agents.metrics.application import ANSWER_LIMIT, SAMPLE_LIMIT, ControlSource, PrometheusSource, sums
+from agents.metrics.cgroup import Cgroup, folders
+from agents.metrics.meter import Meter
+from agents.metrics.sampler import Sampler
+from agents.metrics.source import Isolated, Unreadable, load_source
+from agents.metrics.values import APP_LIMIT, Rates, Reports, document, usable
+from agents.spec import Control, Exposition
+from agents.table import NodeTable
+from node import control
+from rdmp.settings import ConfigError
+from tests.ports import free_port
+from tests.unit.agents.documents import spec
+from tests.unit.agents.fake_driver import FakeDriver
+from tests.unit.agents.test_control import Here
+from tests.waiting import PATIENCE, until
+
+
+def test_a_rate_is_missing_at_first_after_a_reset_and_after_a_gap() -> None:
+    rates = Rates(3)
+    samples = [(0, 0), (0.25, 5), (0.5, 10), (0.75, 10), (1, 10), (1.25, 2), (1.75, 3), (9, 3)]
+    assert [rates.rate("x", *sample) for sample in samples] == [None, None, 20, 10, 0, None, 2, None]
+
+
+def test_one_count_is_seen_though_the_next_sample_comes_late() -> None:
+    rates = Rates(3)
+    assert [rates.rate("x", *sample) for sample in [(0, 0), (0.5, 0), (2.5, 1)]] == [None, 0, 0.5]
+
+
+def test_counters_of_an_application_become_rates() -> None:
+    rates = Rates(3)
+    assert rates.application(0, {"queue": 1, "done_total": 10}) == {"app.queue": 1}
+    assert rates.application(2, {"done_total": 16}) == {"app.done_total": 3}
+
+
+def test_only_what_the_schema_allows_is_taken() -> None:
+    bad = {"a": math.nan, "b": -math.inf, "c": 10**400, "d": "1", "e": None, "f g": 1, "h\n": 1, 7: 1, "i" * 65: 1}
+    assert usable({**bad, "good": -2}) == {"good": -2}
+    schemas.check("node-metrics", document({f"app.n{number}": 1e18 for number in range(2 * APP_LIMIT)}))
+
+
+def test_news_is_told_at_once_and_the_rest_in_time() -> None:
+    reports = Reports()
+
+    def told(now: float, **values: float) -> Any:
+        return reports.message(now, {"n": (values, {"x": 3})})
+
+    assert told(0) == {"nodes": {"n": {}}, "all": True}
+    assert told(0.1, x=6) == {"nodes": {"n": {"x": 6}}}
+    assert told(0.2, x=4) is None
+    assert told(0.3, x=2) == {"nodes": {"n": {"x": 2}}}
+    assert told(0.4, x=0) == {"nodes": {"n": {"x": 0}}}
+    assert told(1.2, x=1) == {"nodes": {}}
+    assert told(5.0, x=1) == {"nodes": {"n": {"x": 1}}, "all": True}
+    assert told(5.1) == {"nodes": {"n": {}}}
+    assert reports.message(5.2, {}) == {"nodes": {"n": None}}
+
+
+async def test_a_newer_load_ends_one_whose_reader_is_stuck() -> None:
+    sampler, stuck = Sampler(FakeDriver(), NodeTable()), asyncio.Event()
+
+    async def never(_: object) -> None:
+        stuck.set()
+        await asyncio.Future()
+
+    first = asyncio.create_task(sampler.call("load", {"watch": {}, "seconds": 3600}, never))
+    await stuck.wait()
+    assert await sampler.call("usage", {}, never) == {"nodes": {}}
+    assert await sampler.call("load", {"watch": {}, "seconds": 0.01}, never) == {}
+    assert await asyncio.wait_for(first, PATIENCE) == {}
+
+
+PRESSURE = "some avg10=0.00 avg60=0.00 avg300=0.00 total=250000\nfull avg10=0.00 avg60=0.00 avg300=0.00 total=9\n"
+V1 = {
+    "cpu,cpuacct": {"cpuacct.usage": "1500000000\n", "cpu.stat": "nr_periods 8\nnr_throttled 2\nthrottled_time 5000\n"},
+    "memory": {"memory.usage_in_bytes": "900\n", "memory.stat": "inactive_file 1\ntotal_inactive_file 200\n"},
+}
+V2 = {
+    "cpu.stat": "usage_usec 1500000\nuser_usec 1\nnr_periods 8\nnr_throttled 2\nthrottled_usec 5\n",
+    "memory.current": "900\n",
+    "memory.stat": "file 7\ninactive_file 200\nactive_file 3\n",
+    "cpu.pressure": PRESSURE,
+}
+
+
+@pytest.mark.parametrize("group", ["docker/c0ffee", "system.slice/docker-c0ffee.scope"])
+@pytest.mark.parametrize("trees", [V1, {"": V2}, {**V1, "": {"cpu.pressure": PRESSURE}}], ids=["v1", "v2", "hybrid"])
+def test_every_kind_of_cgroup_tells_the_same(tmp_path: Path, group: str, trees: dict[str, dict[str, str]]) -> None:
+    membership, mounts = "", "1 0 8:1 / / rw - ext4 /dev/sda rw\n"
+    for tree, files in trees.items():
+        membership += f"0:{tree}:/{group}/init.scope\n"
+        mounts += f"2 1 0:2 / {tmp_path / tree} rw shared:4 - {'cgroup' if tree else 'cgroup2'} cgroup rw,{tree}\n"
+        (tmp_path / tree / group).mkdir(parents=True)
+        for name, text in files.items():
+            (tmp_path / tree / group / name).write_text(text)
+    cgroup = Cgroup(folders(membership, mounts, "c0ffee"))
+    assert (cgroup.cpu(), cgroup.periods(), cgroup.throttled(), cgroup.memory()) == (1.5, (2, 8), 5e-6, 700)
+    with nullcontext() if "" in trees else pytest.raises(LookupError):
+        assert cgroup.pressure("cpu") == 0.25
+    cgroup.close()
+
+
+@pytest.mark.parametrize(("resources", "percent"), [({"cpus": 0.5}, 50), ({}, 25)])
+def test_cpu_is_of_the_limit_or_of_one_core(tmp_path: Path, resources: Any, percent: int) -> None:
+    meter = Meter(spec(resources=resources), NodeHandle("n", "shop/app", 0, "", {"unified": tmp_path}), tuple)
+    for second in (0, 1):
+        (tmp_path / "cpu.stat").write_text(f"usage_usec {second * 250_000}\n")
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("time.monotonic", lambda now=second: now)
+            values = meter.usage()
+    assert values == {"cpuPercent": percent}  # and nothing of what cannot be read
+    meter.cgroup.close()
+
+
+def test_samples_are_summed_over_their_labels() -> None:
+    text = b'q{a="} 9",b="\\""} 1 1700\n# HELP q 5\n q {a="2"}2e1\r\nq_more 7\nqq 3\nnan NaN\nnan 1\ncut{a="\nx \xff\n'
+    assert usable(sums(text, ["q", "qq", "nan", "cut", "x", "absent"])) == {"q": 21, "qq": 3}
+
+
+class Outside(Here):
+    """The test's own namespace, in which nothing is attached."""
+
+    async def run(self, work: object) -> None:
+        raise PermissionError
+
+    def close(self) -> None: ...
+
+    def __enter__(self) -> Outside:
+        return self
+
+    def __exit__(self, *_: object) -> None: ...
+
+
+class Local(NodeHandle):
+    """This process as a node."""
+
+    def open_namespace(self) -> Any:
+        return Outside()
+
+
+NODE = Local("shop-app-3", "shop/app", os.getpid(), "", {}, frozenset({"q"}))
+OK = b"HTTP/1.0 200 OK\r\n"
+BAD_ANSWERS = {
+    "not 200": b"HTTP/1.0 500 No\r\n\r\nq 1\n",
+    "cut off": OK + b"Content-Length: 6\r\n\r\nq 1",
+    "chunks": OK + b"Transfer-Encoding: chunked\r\n\r\n3\r\nq 1\r\n2\r\n0\n\r\n0\r\n\r\n",
+    "longer than": OK + bytes(ANSWER_LIMIT),
+    "fewer labels": OK + b"\r\n" + b"q 1\n" * (SAMPLE_LIMIT + 1),
+}
+
+
+@pytest.mark.parametrize("why", BAD_ANSWERS)
+async def test_a_bad_answer_of_an_endpoint_gives_no_value(why: str) -> None:
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(BAD_ANSWERS[why])
+        writer.close()
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        with pytest.raises(Unreadable, match=why):
+            await PrometheusSource(Exposition(server.sockets[0].getsockname()[1], "/"), "").read(NODE)
+
+
+async def test_the_control_channel_gives_what_is_wanted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    class Counting(control.Node):
+        def metrics(self) -> Mapping[str, Any]:
+            return {"app": {"q": 12, "other": "x"}}
+
+    monkeypatch.setattr("agents.metrics.application.READ_SECONDS", PATIENCE)
+    control.serve(Counting(), port := free_port(), tmp_path / "peers.json")
+    assert await ControlSource(Control(port)).read(NODE) == {"q": 12}
+
+
+class Moody(MetricSource):
+    """Counts its reads, unless it is told to fail."""
+
+    interval = 0.01
+
+    def __init__(self, name: str) -> None:
+        self.name, self.fault, self.reads, self.released = name, "", 0, threading.Event()
+
+    async def read(self, node: NodeHandle) -> Any:
+        self.reads += 1
+        match self.fault:
+            case "raises":
+                raise RuntimeError("no GPU")
+            case "exits":
+                sys.exit(1)
+            case "hangs":
+                await asyncio.Future()
+            case "blocks":
+                self.released.wait(PATIENCE)
+            case "no mapping":
+                return None
+        return {self.name: math.nan if self.fault else self.reads}
+
+
+@asynccontextmanager
+async def measuring(*sources: MetricSource) -> AsyncIterator[Meter]:
+    meter = Meter(spec(), NODE, tuple)
+    async with asyncio.TaskGroup() as group:
+        task = group.create_task(meter.run([Isolated(source) for source in sources]))
+        yield meter
+        task.cancel()
+
+
+@pytest.mark.parametrize("fault", ["raises", "exits", "hangs", "blocks", "no mapping", "NaN"])
+async def test_an_own_source_that_fails_loses_only_its_values(fault: str, caplog: pytest.LogCaptureFixture) -> None:
+    bad, good = Moody("bad"), Moody("good")
+    async with measuring(bad, good) as meter:
+        await until(lambda: "app.bad" in meter.usage())
+        bad.fault = fault
+        await until(lambda: "app.bad" not in meter.usage())
+        reads = good.reads
+        await until(lambda: meter.usage().get("app.good", 0) > reads)
+        bad.fault = ""
+        bad.released.set()
+        await until(lambda: "app.bad" in meter.usage())
+    assert caplog.text.count("Moody are left out") == 1
+
+
+@pytest.mark.parametrize("name", ["no.such:Source", "builtins:dict", "agents.metrics:MetricSource", ""])
+def test_a_source_that_cannot_be_made_is_a_fault_of_the_configuration(name: str) -> None:
+    with pytest.raises(ConfigError, match=rf"\[metrics\] sources: {name} cannot be used"):
+        load_source(name)
