@@ -7,6 +7,7 @@ import argparse
 import asyncio
 import logging
 import os
+import resource
 import socket
 import sys
 from pathlib import Path
@@ -70,6 +71,8 @@ async def _join(arguments: argparse.Namespace) -> None:
 
 async def run(config: Config) -> None:
     """Run the agent until SIGTERM or SIGINT; its nodes run on. Raises whatever ends it early."""
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # measuring keeps about ten files of each node open
     sources = [load_source(name) for name in config.metrics.sources]
     with daemon.member(config, "agent") as member:
         engine, owner = DockerEngine(config.docker, config.engine), Owner(member.identity.cluster, member.identity.name)

@@ -345,9 +345,11 @@ def _read_command(client: Any, identity: str, stream: Any, end: float) -> tuple[
     """
     raw = bytearray()
     open_, ended = True, False
+    readable = select.poll()  # select() refuses descriptors above 1023, which an agent of 100 nodes has
+    readable.register(stream, select.POLLIN)
     while True:
         left = end - time.monotonic()
-        if open_ and left > 0 and select.select([stream], [], [], min(left, EXEC_POLL))[0]:
+        if open_ and left > 0 and readable.poll(1000 * min(left, EXEC_POLL)):
             part = stream.read(EXEC_OUTPUT_LIMIT)
             open_ = bool(part)
             raw += (part or b"")[: EXEC_OUTPUT_LIMIT - len(raw)]

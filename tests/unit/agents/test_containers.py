@@ -2,7 +2,9 @@
 from __future__ import annotations
 
 import dataclasses
+import resource
 import socket
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -232,6 +234,15 @@ class Commands:
 
 def test_what_a_command_printed_last_is_read_after_its_end() -> None:
     assert _execute(Commands({"Running": False}), "c", ["sh"], 60.0) == CommandResult(4, "late")
+
+
+def test_a_command_is_read_while_a_thousand_files_are_open() -> None:
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    with ExitStack() as stack:
+        for _ in range(1024):
+            stack.enter_context(socket.socket())
+        assert _execute(Commands({"Running": False}), "c", ["sh"], 60.0).code == 4
 
 
 def test_a_command_whose_time_is_over_before_it_begins_is_waited_for() -> None:
