@@ -472,6 +472,8 @@ class Hub(SessionOwner):
             reply = Reply(number, error=error.to_json())
             if error.code in ("forbidden", "duplicate_id", "too_many_subscriptions") and not session.closing:
                 session.offence(error.code, error.message)
+            elif error.code in ("overloaded", "invalid") and not peer.participant:
+                session.slow_down()
         except Exception as error:
             _log.exception("a request of %s failed", session.label)
             reply = Reply(number, error={"code": "internal", "message": f"{type(error).__name__}: {error}"})
@@ -481,18 +483,16 @@ class Hub(SessionOwner):
 
     async def _publish(self, peer: _Peer, message: Publish) -> Json:
         assert peer.identity is not None
-        first = message.topic.split(".", 1)[0]
+        first, publisher = message.topic.split(".", 1)[0], f"{peer.identity.role}/{peer.identity.name}"
         if first in HUB_TOPICS or not self._handler.may_publish(peer.identity, message.topic, message.data):
             raise RpcError("forbidden", f"{peer.identity} may not publish {message.topic}")
-        publisher = f"{peer.identity.role}/{peer.identity.name}"
         return {"index": await self._bus.publish(message.topic, message.data, publisher)}
 
     async def _subscribe(self, session: Session, peer: _Peer, message: Subscribe) -> Json:
         assert peer.identity is not None
         if not self._handler.may_subscribe(peer.identity, message.topics):
             raise RpcError("forbidden", f"{peer.identity} may not subscribe to {', '.join(message.topics)}")
-        index = await self._bus.subscribe(session, message.id, message.topics, message.from_index)
-        return {"index": index}
+        return {"index": await self._bus.subscribe(session, message.id, message.topics, message.from_index)}
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.get_running_loop().create_task(work)

@@ -44,6 +44,8 @@ _log = logging.getLogger(__name__)
 _FAULTS = 16  # faults of one wrong message that are told
 _WRITE_BYTES = 65536  # at most so much is given to the transport at once, so that heartbeats can pass the rest
 _CLOSE_SECONDS = 2.0  # how long a closing connection may take to send what is left
+_SLOW_SECONDS = 1.0  # how long `slow_down` lasts
+_SLOW_MESSAGES, _SLOW_PAUSE = 10, 0.04  # meanwhile so many messages are read, and then none for so many seconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +110,8 @@ class Session(asyncio.Protocol):
         self._last_beat = (0.0, 0)  # when it was, and the messages until then
         self._frame_since = (0.0, -1)  # when a begun frame was first seen, and the messages until then
         self._offences = 0
+        self._slow_until = 0.0
+        self._pause: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._reason: str | None = None
         self._told: tuple[float, str] | None = None  # the newest error that is about the connection, and when it came
@@ -178,6 +182,10 @@ class Session(asyncio.Protocol):
         self._offences += 1
         if self._offences >= self._limits.offences_per_connection:
             self.refuse("too_many_offences", f"{self._offences} wrong or forbidden messages; the last: {text}")
+
+    def slow_down(self) -> None:
+        """Read little of this peer for a while: refusing a flood as fast as it comes would keep all others waiting."""
+        self._slow_until = self._loop.time() + _SLOW_SECONDS
 
     def _cut(self, code: str, text: str) -> None:
         self._owner.session_refused(self, code, text)
@@ -275,8 +283,22 @@ class Session(asyncio.Protocol):
                     return
                 self._messages += 1
                 self._receive(value)
+                if self._messages % _SLOW_MESSAGES == 0 and self._loop.time() < self._slow_until:
+                    self._pause_reading()
+                    return  # the decoder keeps the rest
         except FrameError as error:
             self.refuse(error.code, str(error))
+
+    def _pause_reading(self) -> None:
+        if self._pause is None and self._transport is not None and not self.closing:
+            self._transport.pause_reading()
+            self._pause = self._loop.call_later(_SLOW_PAUSE, self._resume_reading, self._transport)
+
+    def _resume_reading(self, transport: asyncio.Transport) -> None:
+        self._pause = None
+        self.data_received(b"")
+        if self._pause is None and not self.closing:
+            transport.resume_reading()
 
     def _receive(self, value: dict[str, Any]) -> None:
         try:

@@ -114,6 +114,11 @@ async def test_a_flood_is_refused_to_its_publisher_alone(site: Site) -> None:
         answers = await asyncio.gather(*(flood.publish(TOPIC, FLOOR) for _ in range(200)), return_exceptions=True)
         assert {getattr(one, "code", "stored") for one in answers} == {"stored", "overloaded"}
         await other.publish(TOPIC, FLOOR)
+        # It is read in portions now; nothing is lost between them, and reading goes on after the last.
+        again = await asyncio.gather(*(flood.publish("scaling.x", {}) for _ in range(55)), return_exceptions=True)
+        assert {getattr(one, "code", "stored") for one in again} == {"invalid"}
+        with pytest.raises(RpcError, match="no permission"):
+            await flood.call("status")
 
 
 async def test_stock_jsocket_scales_a_network_and_the_figures_tell_it(site: Site) -> None:
