@@ -71,8 +71,9 @@ async def _join(arguments: argparse.Namespace) -> None:
 
 async def run(config: Config) -> None:
     """Run the agent until SIGTERM or SIGINT; its nodes run on. Raises whatever ends it early."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # measuring keeps about ten files of each node open
+    files, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if files < most:  # measuring keeps about ten files of each node open; the systemd unit raises the limit itself
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     sources = [load_source(name) for name in config.metrics.sources]
     with daemon.member(config, "agent") as member:
         engine, owner = DockerEngine(config.docker, config.engine), Owner(member.identity.cluster, member.identity.name)

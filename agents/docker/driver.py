@@ -239,6 +239,8 @@ class DockerDriver(HostDriver):
         if (namespace := await self._namespace(spec.node)) is None:
             return Probe(False, f"{sandbox_name(spec.node)} does not run")
         with namespace:
+            if health.kind == "command":  # it may wait long for its turn, and would keep a removed node's namespace
+                namespace.close()
             found = await probe(health, spec.attachment.address, namespace, run)
         if found.ok and spec.health.kind == "tcp" and await self._paused(spec.node):
             return _PAUSED  # the kernel accepts connections for it
