@@ -94,8 +94,8 @@ async def _apply(world: World, kind: str, document: dict[str, Any]) -> None:
         await world.ctl(kind, "apply", file.name, timeout=LONGEST)
 
 
-def _on_host(world: World, *command: str) -> str:
-    return subprocess.check_output(["nsenter", f"--net={world.lab.netns(HOST)}", *command], text=True)
+def _run(world: World, place: str, *command: str) -> str:
+    return subprocess.check_output(["nsenter", f"--net={world.lab.netns(place)}", *command], text=True)
 
 
 async def _cost(world: World) -> dict[str, float]:
@@ -103,7 +103,7 @@ async def _cost(world: World) -> dict[str, float]:
     pid = world.pid(f"agent-{HOST}")
 
     def counters() -> dict[str, float]:
-        bus = _on_host(world, "ss", "-Htin", f"dport = :{RDMP_PORT}")
+        bus = _run(world, HOST, "ss", "-Htin", f"dport = :{RDMP_PORT}")
         return {
             "percentOfCore": 100 * processor_seconds([pid]),
             "busBytesPerSecond": sum(map(int, re.findall(r"bytes_(?:sent|received):(\d+)", bus))),
@@ -122,12 +122,13 @@ async def _removal(world: World) -> float:
     `lsns` misses a namespace that only a socket holds. A cable that ends in it goes only with its last holder.
     """
     node = next(one for one in await world.containers(inspect=True) if one.role == WORKLOAD)
-    _on_host(world, "ip", "link", "add", "witness", "type", "veth", "peer", "name", "witness", "netns", str(node.pid))
+    # Not from the host: its agent would take the cable for a new NIC, and enter every node to reroute it.
+    _run(world, "edge", "ip", "link", "add", "witness", "type", "veth", "peer", "name", "end", "netns", str(node.pid))
     await world.ctl("node", "rm", node.node, timeout=LONGEST)
     begun = time.monotonic()
 
     async def gone() -> bool:
-        return "witness" not in _on_host(world, "ip", "link")
+        return "witness" not in _run(world, "edge", "ip", "link")
 
     await holds(gone, SECONDS, f"the namespace of {node.node} stays")
     return round(time.monotonic() - begun, 2)
