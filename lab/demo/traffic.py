@@ -23,6 +23,7 @@ import itertools
 import json
 import queue
 import signal
+import socket
 import sys
 import threading
 import time
@@ -40,13 +41,14 @@ class Load:
 
     def __init__(
         self, urls: list[str], *, rate: float, workers: int, timeout: float, fields: list[str], keep: bool = False,
-        headers: Sequence[str] = (), answers: bool = False,
+        headers: Sequence[str] = (), answers: bool = False, in_turn: bool = False,
     ) -> None:  # fmt: skip
         self._keep = keep
         self._headers = dict(line.split(": ", 1) for line in headers) | ({} if keep else {"Connection": "close"})
         self._kept = threading.local()
         self._targets = itertools.cycle([self._parse(url) for url in urls])
         self._answers = answers
+        self._turns = itertools.count() if in_turn else None
         self.rate = rate
         self._workers = workers
         self._timeout = timeout
@@ -152,9 +154,16 @@ class Load:
     def _connection(self, host: str, port: int) -> http.client.HTTPConnection:
         """A new connection, or the one that this worker has kept."""
         kept: dict[tuple[str, int], http.client.HTTPConnection] = getattr(self._kept, "connections", {})
-        found = kept.get((host, port)) or http.client.HTTPConnection(host, port, timeout=self._timeout)
+        found = kept.get((host, port)) or http.client.HTTPConnection(self._address(host), port, timeout=self._timeout)
         self._kept.connections = {(host, port): found} if self._keep else {}
         return found
+
+    def _address(self, host: str) -> str:
+        """Left to itself, the C library prefers some addresses of a name to the others (RFC 3484, rule 9)."""
+        if self._turns is None:
+            return host
+        addresses = sorted(socket.gethostbyname_ex(host)[2])
+        return addresses[next(self._turns) % len(addresses)]
 
     def _fail(self, phase: str, begun: float, host: str, error: Exception) -> None:
         now = time.monotonic()
@@ -215,10 +224,11 @@ def main() -> None:
     parser.add_argument("--keep", action="store_true", help="keep connections until an answer says close")
     parser.add_argument("--header", action="append", default=[], help="'Name: value', sent with each request")
     parser.add_argument("--answers", action="store_true", help="tell each answer, with its time since it was due")
+    parser.add_argument("--in-turn", action="store_true", help="take the addresses of a name in turn, as a balancer")
     options = parser.parse_args()
     load = Load(
         options.urls, rate=options.rate, workers=options.workers, timeout=options.timeout, fields=options.field,
-        keep=options.keep, headers=options.header, answers=options.answers,
+        keep=options.keep, headers=options.header, answers=options.answers, in_turn=options.in_turn,
     )  # fmt: skip
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: load.stop())

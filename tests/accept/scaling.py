@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import secrets
 import tempfile
 import time
 from abc import abstractmethod
@@ -14,8 +15,11 @@ from pathlib import Path
 from typing import Any
 
 from lab import Lab
+from lab.demo import web as http
 from lab.demo.load import Load
-from lab.demo.world import POLL, CtlResult, World, until
+from lab.demo.world import CTL_TIMEOUT, POLL, CtlResult, World, WorldError, until
+from rdmp.client import Client
+from rdmp.endpoints import Endpoint
 from tests.accept.scenario import Note, Options, Report, Scenario
 from tests.accept.shop import Document
 
@@ -30,6 +34,8 @@ TARGET = {"metric": "cpuPercent", "target": 60}
 SCALE = {"min": 1, "max": 6, "standby": 2}
 PATIENCE = 30.0
 """Seconds after which a request without an answer is lost."""
+LIMIT = 120.0
+"""Seconds to wait for what has to come, however late."""
 
 
 def document(**web: Any) -> Document:
@@ -39,6 +45,16 @@ def document(**web: Any) -> Document:
     fields = found["networks"]["web"] | ours | web
     found["networks"]["web"] = {name: value for name, value in fields.items() if value is not None}
     return found
+
+
+def sleeping(idle: float, standby: int = 1) -> Document:
+    """The same with no node once nobody has been connected for `idle` seconds."""
+    return document(scale=SCALE | {"min": 0, "standby": standby, "idle": idle})
+
+
+def manual(standby: int, count: int = 1) -> Document:
+    """The same without thresholds."""
+    return document(scale=SCALE | {"count": count, "standby": standby}, thresholds=None)
 
 
 def rate(percent: float) -> float:
@@ -64,6 +80,41 @@ class Balanced:
         with tempfile.NamedTemporaryFile("w", prefix="platform-", suffix=".json") as file:
             print(json.dumps(wanted), file=file, flush=True)
             return await self.world.ctl("platform", "apply", file.name, check=check)
+
+    async def call(self, count: int, key: str = WEB) -> float:
+        """Scale a network without the time that odysseyctl takes to start; returns the seconds. Raises WorldError."""
+        platform, network = key.split("/")
+        system = {"platform": platform, "Network": {"name": network, "count": count}}
+        request = {"SYSServiceID": "scaleNetwork", "id": f"accept-{secrets.token_hex(4)}", "data": [{"System": system}]}
+        async with Client() as client:
+            await client.connect(Endpoint.parse(f"unix:{self.lab.settings.unix_socket}"))
+            begun = time.monotonic()
+            answer = await client.call("service.call", request, timeout=CTL_TIMEOUT)
+            if answer["state"] != "done":
+                raise WorldError(f"scaling {key} to {count} ended as {answer['state']}: {answer.get('error')}")
+            return time.monotonic() - begun
+
+    async def get(self, address: str = SERVICE) -> float:
+        """One request from the border; returns its seconds. Raises WorldError unless it gets 200."""
+        begun = time.monotonic()
+        try:
+            answer = await http.get(self.lab.netns("edge"), address, PORT, "/healthz", timeout=PATIENCE)
+        except http.WebError as error:
+            raise WorldError(str(error)) from error
+        if answer.status != 200:
+            raise WorldError(f"{address} answered {answer.status}: {answer.body!r}")
+        return time.monotonic() - begun
+
+    async def rests(self, admitted: int) -> None:
+        """Wait until so many web nodes are admitted, and none comes or goes. Raises WorldError."""
+        await self.reaches(admitted, LIMIT)
+        await self.reaches(0, LIMIT, phase="draining")
+        await self.world.settled()
+
+    async def wake(self) -> float:
+        """Wait until web sleeps; returns the seconds of the first request after that. Raises WorldError."""
+        await self.rests(0)
+        return await self.get()
 
     async def count(self, phase: str = "admitted") -> int:
         """How many web nodes are in a phase."""

@@ -117,7 +117,7 @@ async def _bare(world: World, count: int) -> tuple[float, float]:
         returned = time.monotonic() - begun
         async with asyncio.timeout(CALL_TIMEOUT):
             for engine, name, _ in places:
-                await _answers(observe.ask_engine(engine, f"/containers/{name}/json")["State"]["Pid"])
+                await answers(observe.ask_engine(engine, f"/containers/{name}/json")["State"]["Pid"])
         return time.monotonic() - begun, returned
     finally:
         removals = [["docker", "-H", f"unix://{engine}", "rm", "-f", "-v", name] for engine, name, _ in places]
@@ -136,7 +136,8 @@ def _in_parallel(commands: Sequence[list[str]]) -> None:
         list(threads.map(output, commands))
 
 
-async def _answers(pid: int) -> None:
+async def answers(pid: int) -> None:
+    """Wait until the program of a process answers HTTP inside its container."""
     while True:
         try:
             await web.get(netns.of_pid(pid), "127.0.0.1", PORT, PATH, timeout=CALL_TIMEOUT)

@@ -16,13 +16,12 @@ from pathlib import Path
 from lab import Lab, LabError
 from lab.demo.only import only_user
 from lab.demo.world import WorldError
-from lab.engines import Dockerd
 from lab.settings import Settings
 from tests.bench.document import row, write_part
 from tests.bench.measure import processor
 from tests.bench.update.load import AT_ONCE, NODES, RATE, Result
 from tests.bench.update.ours import Odyssey
-from tests.bench.update.swarm import Swarm
+from tests.bench.update.swarm import Swarm, hand_over
 from tests.e2e.cases.images import load_images
 
 TARGET = Path(__file__).parents[3] / "docs/benchmarks.md"
@@ -35,10 +34,7 @@ def measure(settings: Settings) -> list[Result]:
         lab.down()
         lab.up()
         found = asyncio.run(Odyssey(lab).measure())
-        lab.down()
-        lab.engines = {host: Dockerd(settings, host, live_restore=False) for host in settings.hosts}
-        lab.infrastructure_up()
-        lab.images()
+        hand_over(lab)
         with tempfile.TemporaryDirectory(prefix="bench-") as folder:
             load_images(lab, Path(folder))
         return found + Swarm(lab).measure()

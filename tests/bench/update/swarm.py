@@ -19,6 +19,7 @@ from docker.types import EndpointSpec, Mount, Resources, RestartPolicy, ServiceM
 
 from lab import Lab
 from lab.demo.load import PROGRAM
+from lab.engines import Dockerd
 from lab.shell import wait_until
 from tests.bench.update.load import AT_ONCE, CALM, KEPT, NODES, RATE, Result, result
 from tests.e2e.cases.images import WEB
@@ -26,6 +27,14 @@ from tests.e2e.cases.images import WEB
 LIMIT = 180.0  # s
 NETWORK, SERVICE = "bench", "web"
 LOST = "h2"
+
+
+def hand_over(lab: Lab) -> None:
+    """End Odyssey's cluster, and start the same hosts as Swarm needs them. The lab has to be wiped afterwards."""
+    lab.down()
+    lab.engines = {host: Dockerd(lab.settings, host, live_restore=False) for host in lab.settings.hosts}
+    lab.infrastructure_up()
+    lab.images()
 
 
 class Swarm:
