@@ -90,8 +90,7 @@ class Recommendation:
 
 def of_threshold(threshold: Threshold, network: Network, state: Snapshot, load: Load) -> Recommendation:
     """What a threshold asks for."""
-    count = state.networks[network.key].count
-    nodes = state.admitted(network.key) if count else ()  # the last one is about to go, and still uses a little
+    nodes, count = state.admitted(network.key), state.networks[network.key].count
     if threshold.published:
         value = load.demands.get(network.key, Demand()).metrics.get(threshold.metric)
         values = [] if value is None else [value]

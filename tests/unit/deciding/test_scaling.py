@@ -220,15 +220,6 @@ def changed(document: Json, **app: Any) -> Json:
     return document | {"networks": document["networks"] | {"app": document["networks"]["app"] | app}}
 
 
-def test_the_last_node_does_not_wake_its_network_while_it_goes() -> None:
-    loaded = Loaded(scaling(CPU, min=0, idle=5, standby=1))
-    loaded.demand, loaded.moves, loaded.cpu = Demand(woken=True), False, 0.3
-    loaded.go(1)
-    loaded.demand = Demand()
-    loaded.go(20)
-    assert [count for _, _, count in loaded.changes] == [1, 0]
-
-
 @pytest.mark.parametrize(("failure", "state"), [("undo", "failed"), ("pause", "paused")])
 def test_an_update_wakes_a_network_so_that_a_bad_revision_is_found(failure: str, state: str) -> None:
     loaded = Loaded(document := scaling(CPU, min=0, idle=5, standby=1))
