@@ -24,6 +24,7 @@ _log = logging.getLogger(__name__)
 T = TypeVar("T")
 _BATCH = 512
 _CHECKPOINT = 200  # commits, then the write-ahead log is moved into the file
+_PAUSE = 0.03  # s without work; the writes of one transaction are closer together
 _CHECKPOINT_PAGES = 4000  # of the log; that much within so few commits, and SQLite does not wait for us
 _BUSY_SECONDS = 5.0
 _Work = Callable[[sqlite3.Connection], Any]
@@ -200,10 +201,15 @@ class GroupCommit:
                 job.error = job.error or error
         _answer(batch)
 
+    def _pauses(self) -> bool:
+        """Whether no work comes for a moment: a checkpoint then holds up no admission."""
+        with self._news:
+            return not self._news.wait_for(lambda: self._jobs or self._closing, _PAUSE)
+
     def _checkpoint(self, connection: sqlite3.Connection) -> None:
         """Move the write-ahead log into the file now and then, after the answers and not before one as SQLite would."""
         self._unmoved += 1
-        if self._unmoved >= _CHECKPOINT:
+        if self._unmoved >= _CHECKPOINT or (self._unmoved >= _CHECKPOINT // 2 and self._pauses()):
             self._unmoved = 0
             try:
                 connection.execute("PRAGMA wal_checkpoint(PASSIVE)")

@@ -76,12 +76,10 @@ class CallBook:
         Raises RpcError `call_id_reused` if the id stands for something else.
         """
         call = Call(request["id"], digest(request), subject, request, created=self._clock())
-        found = await self.find(call.id)
-        if found is None:
-            try:
-                return await self.save(call, durable=False)  # nothing is done before it is stored again
-            except Conflict:
-                found = await self.find(call.id)
+        try:
+            return await self.save(call, durable=False)  # nothing is done before it is stored again
+        except Conflict:
+            found = await self.find(call.id)
         if found is None or found.digest != call.digest:
             raise RpcError(
                 "call_id_reused",

@@ -435,7 +435,8 @@ class Engine:
 
     async def _transact(self, work: Work, number: int, step: TransactionStep) -> Outcome:
         tx_id = f"{work.call.id}.{len(work.call.transactions) + 1}"
-        work.call = await self._calls.save(replace(work.call, transactions=(*work.call.transactions, tx_id)))
+        named = replace(work.call, transactions=(*work.call.transactions, tx_id))
+        work.call = await self._calls.save(named, durable=False)  # it reaches the disk with the transaction's record
         return await self._runner.transact(tx_id, number, step.stamped(tx_id, work.call.subject, utc_now()), work.tell)
 
     def _answer(self, work: Work, planned: Plan, state: str, error: Mapping[str, Any] | None) -> Mapping[str, Any]:

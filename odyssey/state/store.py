@@ -101,7 +101,8 @@ class Store(ABC):
 
         A store that can makes all of it one atomic step. One that cannot sets the guard first: it is the decision,
         and the rest is made up for by the fold at the next start, so `then` must be derivable from the guard's value.
-        `durable` False may be lost at a power cut (never torn, never reordered before an earlier durable write).
+        `durable` False may be lost at a power cut (never torn, never reordered before an earlier durable write),
+        until a later write is durable: a store has one write-ahead log.
         """
 
     @abstractmethod

@@ -84,6 +84,7 @@ async def _odyssey(lab: Lab, found: Result) -> None:
     say("many at once")
     turns = await many.measure(lab, sizes.many, sizes.many_turns)
     found.many.update({report.BARE: [one.bare for one in turns], "Odyssey": [one.nodes for one in turns]})
+    found.many["`docker run`, only until the commands return"] = [one.returned for one in turns]
 
 
 async def _swarm(lab: Lab, tasks: Tasks, found: Result) -> None:
