@@ -8,7 +8,7 @@ import time
 from dataclasses import asdict
 
 from odyssey.api.method import Answer, Asked, answers
-from odyssey.deciding.recommendations import watched
+from odyssey.deciding.recommendations import Demand, watched
 from odyssey.deciding.scaling import Window
 from odyssey.model.naming import network_key
 from odyssey.model.platform import Network
@@ -46,6 +46,7 @@ class Scaling:
             **self._network(network),
             "rules": [_rule(window) for window in standings[key].windows] if key in standings else [],
             "nodes": [self._node(network, node) for node in state.nodes_of(key)],
+            "atLeast": self._scaler.load.demands.get(key, Demand()).at_least,
             "dependencies": {other: why for other in needed if (why := self._scaler.limit(other))},
             "last": last and {"at": last.at, "from": last.goal.was, "to": last.goal.count, "workflow": last.workflow},
         }

@@ -182,6 +182,8 @@ def _shrunk(network: Network, standing: Standing, now: float) -> Standing:
     elif first.nodes < count and count > least:
         window = max(windows, key=lambda one: one.most)
         asked = f"no rule asked for more than {plural(window.most, 'node')} in {window.newest.down_after:g} s"
+        if network.wakes and count == 1:
+            asked = f"it has been idle for {network.scale.idle:g} s"
         return replace(standing, count=max(window.most, least), reason=f"{reason}; {asked}", trigger=first.trigger)
     elif first.nodes < count:
         reason += f"; scale.min is {least}"

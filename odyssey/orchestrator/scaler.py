@@ -16,6 +16,7 @@ from typing import Any
 
 from odyssey.deciding.recommendations import Load, watched
 from odyssey.deciding.scaling import Standing, scale
+from odyssey.model.naming import network_document
 from odyssey.model.sight import NO_ROOM
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.loads import Demands, Reports
@@ -62,6 +63,7 @@ class Scaler:
         self._reports = Reports(view, questions, self._news.set)
         self._demands = Demands(view, hub, events, self._news.set)
         self._works: dict[str, asyncio.Task[None]] = {}
+        self._began: dict[str, float] = {}
         self._failures: dict[str, str] = {}
         self.load = Load(time.monotonic())
         self.standings: Mapping[str, Standing] = {}
@@ -108,6 +110,7 @@ class Scaler:
             if key not in self.standings or not self.standings[key].limit:
                 self._demands.answered(key)
         for key in changing.keys() - self._works.keys():
+            self._began[key] = time.monotonic()
             self._works[key] = asyncio.create_task(self._pursue(key, changing[key]), name=f"scale {key}")
 
     def limit(self, key: str) -> str:
@@ -115,11 +118,20 @@ class Scaler:
         waits, state = self._engine.waits.get(key, ""), self._view.state()
         short = key in state.networks and len(state.admitted(key)) < state.networks[key].count
         room = waits if short and waits.startswith(NO_ROOM) else ""
-        return self._failures.get(key) or room or self.standings[key].limit
+        return self._failures.get(key) or self._stalled(key) or room or self.standings[key].limit
+
+    def _stalled(self, key: str) -> str:
+        """The transaction of a change that should have ended long ago, for people; empty if there is none."""
+        if key in self._works and time.monotonic() - self._began[key] > REST:
+            for record in self._view.unfinished():
+                if record.state != "aborted" and network_document(key) in record.objects:
+                    who = ", ".join(sorted(record.participants))
+                    return f"one of {who} does not answer (odysseyctl tx show {record.id}; odysseyctl status)"
+        return ""
 
     async def _pursue(self, key: str, standing: Standing) -> None:
         platform, network = key.split("/")
-        goal, began = CountGoal(platform, network, standing.was, standing.count, standing.reason), time.monotonic()
+        goal, began = CountGoal(platform, network, standing.was, standing.count, standing.reason), self._began[key]
         try:
             answer = await self._engine.pursue(goal, standing.reason, SUBJECT, standing.trigger)
             if answer["state"] == "failed":
@@ -134,11 +146,12 @@ class Scaler:
                     self._failures[key] = error.message
                     await self._engine.locks.wait(REST)
             else:
-                await self._failed(key, "; ".join(fault.message for fault in error.faults) or error.message)
+                needs = "; ".join(f"it needs {fault.expected}" for fault in error.faults)
+                await self._failed(key, needs or error.message)
         except Exception as error:  # the engine has logged it
             await self._failed(key, str(error))
         finally:
-            del self._works[key]
+            del self._works[key], self._began[key]
             self._news.set()
 
     async def _failed(self, key: str, why: str) -> None:

@@ -9,6 +9,7 @@ from contextlib import suppress
 from odyssey.model.faults import fault, network_path
 from odyssey.model.platform import Network, Platform
 from odyssey.model.snapshot import Snapshot
+from odyssey.model.thresholds import APP
 from odyssey.planning.nodes import network_tiers
 from odyssey.planning.steps import PlanRefused, Sequel
 from rdmp.texts import plural
@@ -79,6 +80,17 @@ def ceilings(platform: Platform) -> Iterator[str]:
         if (needed := platform.needed(key, most)) > most[key]:
             users = ", ".join(user.key for user in platform.carried(key))
             yield f"{users} cannot reach scale.max: that needs {needed} nodes of {key}, which may have {most[key]}"
+
+
+def doubts(platform: Platform) -> Iterator[str]:
+    """Notes on thresholds that may be right, and mostly are not."""
+    for network in platform.networks.values():
+        for one in network.thresholds:
+            if one.metric.startswith(APP) and "port" not in (network.metrics or {}) and network.control is None:
+                source = "without metrics.port or control only an agent's own source can tell it"
+                yield f"{network.key} never shrinks while {one.metric} has no value: {source}"
+            if one.metric == "cpuPercent" and one.target is not None and one.target <= 1:
+                yield f"{network.key} will climb to max: its target is {one.target:g} %, not {100 * one.target:g} %"
 
 
 def sequels(snapshot: Snapshot, network: Network) -> Iterator[Sequel]:

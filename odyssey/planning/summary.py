@@ -42,7 +42,8 @@ def _all(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     yield from _compare("network", _counts(before), _counts(after), _network_text, _network_change)
     yield from _compare("scaling", _holds(before), _holds(after), str, lambda _, new: str(new), "by itself again")
     yield from _rollouts(before, after)
-    yield from _compare("service", _services(before), _services(after), _service_text, _service_change)
+    services = _compare("service", _services(before), _services(after), _service_text, _service_change)
+    yield from (change for change in services if change.detail)
     if before.platforms != after.platforms:  # no admission has to wait for the policies of the whole cluster
         for kind, word in (("policy", "policy"), ("expose", "exposure"), ("reach", "reach")):
             yield from _compare(word, _intents(before, kind), _intents(after, kind), _ports_text)
@@ -125,7 +126,8 @@ def _service_change(old: tuple[Network, NetworkState], new: tuple[Network, Netwo
     coming = len(new[1].pins.keys() - old[1].pins.keys())
     clients = f"clients: {coming} new, {moved} moved or gone" if moved or coming else ""
     texts = [text for text in (slots, clients) if text]
-    return "; ".join(texts) or f"{_service_text(old)} -> {_service_text(new)}"
+    was, becomes = _service_text(old), _service_text(new)
+    return "; ".join(texts) or (f"{was} -> {becomes}" if was != becomes else "")
 
 
 def _networks(snapshot: Snapshot) -> dict[str, tuple[Network, NetworkState]]:

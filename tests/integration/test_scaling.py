@@ -13,7 +13,7 @@ import pytest
 import schemas
 from tests.integration.orchestra import HOSTS, INVENTORY, Json, Orchestra, Recorder
 from tests.unit.deciding.test_scaling import CPU, scaling
-from tests.waiting import PATIENCE
+from tests.waiting import PATIENCE, until
 
 
 class Measuring(Recorder):
@@ -98,3 +98,15 @@ async def test_a_hold_and_an_event_outlive_a_restart(orchestra: Orchestra) -> No
     assert (await explained(orchestra, wanted=5, count=1))["hold"]["until"] is None
     await scale(orchestra, "auto", hold=0)
     await explained(orchestra, admitted=5, hold=None)
+
+
+async def test_an_admission_that_hangs_is_explained_before_its_deadline(orchestra: Orchestra) -> None:
+    gate = orchestra.members["controller"].gates["prepare"] = asyncio.Event()
+    everywhere(orchestra, cpu=90)
+
+    async def limit() -> Any:
+        return (await explained(orchestra))["limit"]
+
+    assert "one of controller, h" in await until(limit)
+    gate.set()
+    await explained(orchestra, admitted=2, limit=None)

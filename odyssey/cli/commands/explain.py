@@ -48,14 +48,15 @@ def explain(app: App, name: str) -> None:
 
 def _network(app: App, answer: Mapping[str, Any]) -> None:
     last = answer["last"]
-    change = last and f"{last['from']} to {last['to']}, {since(last['at'])}: {last['workflow']['trigger']['reason']}"
+    change = last and f"{last['from']} to {last['to']}, {since(last['at'])} ago"
     fields = {
         "Network": "{network}: {admitted} of {count} admitted, {standby} standby (scale {min}-{max})".format(**answer),
         "Why": answer["reason"],
         "But": answer["limit"],
         "Waits": answer["waits"] if answer["waits"] != answer["limit"] else None,
         **{f"Needs {key}": f"it wants more nodes, but {why}" for key, why in answer["dependencies"].items()},
-        "Last change": change,
+        "At least": ", ".join(f"{nodes} by {who}" for who, nodes in answer["atLeast"].items() if nodes),
+        "Last by itself": last and f"{change}: {last['workflow']['trigger']['reason']}",
     }
     app.out.fields({name: text for name, text in fields.items() if text})
     if not answer["automatic"]:

@@ -85,6 +85,8 @@ class ResizeGoal(NetworkGoal):
             settle(builder, [key])
         first = carriers(builder.now, network, count)
         builder.counts, builder.holds = {**first, key: count}, {key: Hold(**self.hold) if self.hold else None}
+        if (hold := builder.now.hold(key)) is not None and hold == builder.holds[key]:
+            builder.notes.append(f"{key} is still {hold}")
         tiers = [[builder.network(other)] for other in first]
         grow(builder, tiers, lambda other: to_count(builder.now, other, first[other.key]))
         grow(builder, [[network]], lambda _: self.target(builder.now, network))

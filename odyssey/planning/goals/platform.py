@@ -16,7 +16,7 @@ from odyssey.model.revisions import PAUSED
 from odyssey.model.rules import change_faults, platform_faults
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import ALL_PLATFORMS, Builder
-from odyssey.planning.counts import ceilings, present
+from odyssey.planning.counts import ceilings, doubts, present
 from odyssey.planning.documents import intent
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.nodes import grow, keep_standby, keys_of, network_tiers, retire, settle, shrink
@@ -85,7 +85,7 @@ class ApplyGoal(Goal):
         later = wanted if standing.document != wanted.document else None
         store_platform(builder, standing, later=later, counts=True)
         keep_standby(builder, [one for one in wanted.networks.values() if one.key not in own])
-        builder.notes += ceilings(wanted)
+        builder.notes += [*ceilings(wanted), *doubts(wanted)]
         rollouts = {key: builder.now.rollout(key) for key in keys_of(wanted)}
         if watched := {key: rollout.to for key, rollout in rollouts.items() if rollout.active}:
             builder.wait(WatchStep(watched))

@@ -115,3 +115,9 @@ def test_an_apply_does_not_overrule_a_hold() -> None:
     world = running(document)
     world.wish(scale_network("shop", "db", 1))
     assert not world.wish(apply_platform(document)).steps
+
+
+def test_a_plan_tells_of_thresholds_that_are_likely_a_mistake_and_changes_no_service_for_them() -> None:
+    made = running(scaling(CPU)).wish(apply_platform(scaling(CPU | {"target": 0.6}, {"metric": "app.q", "target": 5})))
+    assert "0.6 %, not 60 %" in made.notes[0] and "while app.q has no value" in made.notes[1]
+    assert [change.kind for change in made.changes] == ["platform", "network"]
