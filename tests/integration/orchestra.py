@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -26,6 +27,7 @@ from rdmp.runner import ParticipantRunner
 from rdmp.tls import TlsFiles
 from tests.ports import free_port
 from tests.unit.controller import samples
+from tests.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 PLATFORM: dict[str, Any] = json.loads((ROOT / "examples/shop/platform.json").read_text())
@@ -232,10 +234,21 @@ class Orchestra:
             yield client
 
     async def serve(self, service: str, call_id: str, system: Json, **options: Any) -> Json:
-        """Make one service call over the Unix socket."""
+        """Make one service call over the Unix socket, and wait for the refill that follows it."""
         request = {"SYSServiceID": service, "id": call_id, "data": [{"System": system}], "options": options}
         async with self.operator() as client:
-            return await client.call("service.call", request, timeout=30)
+            answer = await client.call("service.call", request, timeout=30)
+        for sequel in answer["plan"]["afterwards"] if answer["state"] == "done" else ():
+            await until(functools.partial(self._refilled, *sequel["network"].split("/")), sequel["title"])
+        return answer
+
+    async def _refilled(self, platform: str, network: str) -> bool:
+        """Whether all standby nodes are there for everybody, or odysseyd tells why not."""
+        documents = (await self.ask("state.get"))["documents"]
+        wanted = documents[f"platform/{platform}"]["networks"][network]["scale"].get("standby", 0)
+        told = await self.ask("network.explain", platform=platform, network=network)
+        starts = [one for one in (await self.ask("tx.list"))["transactions"] if one["id"].startswith("start-")]
+        return bool(told["waits"]) or (told["standby"] >= wanted and all(one["finished"] for one in starts))
 
     async def ask(self, method: str, **params: Any) -> Json:
         async with self.operator() as client:

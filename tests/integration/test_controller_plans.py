@@ -88,6 +88,7 @@ def test_a_platform_comes_grows_shrinks_and_goes() -> None:
     world.fulfil(scale_network("shop", "app", 6))
     assert world.phases("shop/app").count("admitted") == 6
     world.fulfil(scale_network("shop", "app", wanted["count"]))
+    world.fulfil(apply_platform(world.platform))  # it refills, as odysseyd would
     # The standby node that was admitted went, and another one took its place: as many entries, for another address.
     assert len(world.ledger.compilation.tables["sw1"].entries) == len(grown.entries)
     world.fulfil(remove_platform("shop"))

@@ -90,13 +90,6 @@ async def test_two_calls_for_one_network_do_not_take_the_same_names(shop: Orches
     assert (await phases(shop, "app"))["admitted"] == 6
 
 
-async def refilled(shop: Orchestra) -> None:
-    async def there() -> bool:
-        return (await phases(shop, "app"))["standby"] == 1
-
-    await until(there)
-
-
 async def test_two_calls_at_once_do_not_overfill_a_host(orchestra: Orchestra) -> None:
     inventory = copy.deepcopy(INVENTORY)
     for host in inventory["hosts"].values():
@@ -127,7 +120,6 @@ async def test_a_refusal_aborts_everywhere_and_frees_the_names(shop: Orchestra) 
         shop.members[name].refusal = None
     again = await shop.serve("addNode", "more", app(3))
     assert again["state"] == "done"
-    await refilled(shop)
     after = (await shop.ask("state.get", prefix="node/"))["documents"]
     assert len(after) == len([key for key in before["documents"] if key.startswith("node/")]) + 3
 
@@ -142,7 +134,6 @@ async def test_atomic_undoes_what_was_committed(shop: Orchestra) -> None:
 
 async def test_scaling_down_withdraws_drains_and_retires(shop: Orchestra) -> None:
     await shop.serve("scaleNetwork", "up", {"platform": "shop", "Network": {"name": "app", "count": 5}})
-    await refilled(shop)
     for member in shop.members.values():
         member.seen.clear()
         member.connections = 3
