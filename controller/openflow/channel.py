@@ -2,8 +2,7 @@
 """Requests to one switch and their answers, over os-ken's Datapath.
 
 os-ken runs in threads, we in the event loop.  Its threads hand every message over with ``call_soon_threadsafe``; what
-we send is serialised and queued by one thread of this channel, because os-ken's queue blocks when a switch is slow.
-Every wait is bounded.
+we send goes straight to the switch, past os-ken's queue, which blocks and costs two threads.  Every wait is bounded.
 """
 
 from __future__ import annotations
@@ -14,7 +13,6 @@ import itertools
 import logging
 import threading
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -24,6 +22,7 @@ from controller.entries import texts
 from controller.entries.changes import Change, FlowChange, MeterChange
 from controller.openflow import batched, device, ports, replies, wire
 from controller.openflow.datapath import DEAD, MAIN, PairSocket, RepairedDatapath
+from controller.openflow.outlet import Outlet
 from controller.openflow.oxm import Malformed
 from controller.switches.channel import (
     Channel,
@@ -83,7 +82,7 @@ class _Bundle:
 class OpenFlowChannel(Channel):
     """A switch over os-ken; make it with ``open``."""
 
-    def __init__(self, sock: PairSocket, label: str) -> None:
+    def __init__(self, sock: PairSocket, outlet: Outlet, label: str) -> None:
         self._loop = asyncio.get_running_loop()
         self._label = label
         self._datapath_id: int | None = None
@@ -97,14 +96,14 @@ class OpenFlowChannel(Channel):
         self._on_packet: dict[int, Callable[[int, bytes], None]] = {}  # by EtherType
         self._ready: asyncio.Future[None] = self._loop.create_future()
         self._end: asyncio.Future[str] = self._loop.create_future()
-        self._sender = ThreadPoolExecutor(1, thread_name_prefix=f"openflow {label}")
+        self._outlet = outlet
         self._datapath = RepairedDatapath(sock, label, self._from_thread, self._state_from_thread)
         self._thread = threading.Thread(target=self._serve, name=f"openflow {label}", daemon=True)
 
     @classmethod
-    async def open(cls, sock: PairSocket, label: str) -> OpenFlowChannel:
+    async def open(cls, sock: PairSocket, outlet: Outlet, label: str) -> OpenFlowChannel:
         """Shake hands with the switch at the other end of ``sock``; raises ChannelError."""
-        channel = cls(sock, label)
+        channel = cls(sock, outlet, label)
         channel._thread.start()
         try:
             async with asyncio.timeout(HANDSHAKE_SECONDS):
@@ -183,7 +182,6 @@ class OpenFlowChannel(Channel):
         if not self._ready.done():
             self._ready.set_exception(gone)
             self._ready.exception()  # open() raises it, unless it has given up already
-        self._sender.shutdown(wait=False)
 
     def _received(self, message: Any) -> None:
         if isinstance(message, _P.OFPSwitchFeatures):
@@ -223,15 +221,13 @@ class OpenFlowChannel(Channel):
         return range(first, self._next_xid)
 
     async def _transmit(self, pieces: Iterable[bytes], questions: Sequence[Any]) -> None:
-        """Give bytes, then questions that have their xid, to os-ken in order; the bytes are made in our thread."""
-
-        def work() -> bool:
-            return all(map(self._datapath.send, pieces)) and self._datapath.send(_serialized(questions))
-
+        """Send pieces of whole messages, then questions that have their xid."""
         if self._end.done():
             raise ChannelError(f"{self._label}: {self._end.result()}")
-        if not await self._loop.run_in_executor(self._sender, work):
-            raise ChannelError(f"{self._label}: the connection ended")
+        try:
+            await self._outlet.send(itertools.chain(pieces, [_serialized(questions)]))
+        except OSError as error:
+            raise ChannelError(f"{self._label}: the connection ended") from error
 
     async def _ask(self, questions: Sequence[Any], seconds: float, before: Iterable[bytes] = ()) -> list[list[Any]]:
         """Send what has no answer, then questions; wait for the answer to each question."""

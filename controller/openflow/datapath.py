@@ -36,6 +36,7 @@ StateSink = Callable[[str], None]
 MAIN, DEAD = MAIN_DISPATCHER, DEAD_DISPATCHER
 
 SOCKET_SECONDS = 10.0  # to send one chunk; the switch is given up afterwards
+READ_BYTES = 64 * 1024
 ECHO_SECONDS = 2.0
 ECHO_MISSES = 3
 JOIN_SECONDS = 2.0  # how long the end of a connection waits for its send thread
@@ -47,6 +48,10 @@ class PairSocket(socket.socket):
     def setsockopt(self, *args: Any) -> None:
         if args[0] != socket.IPPROTO_TCP:
             super().setsockopt(*args)
+
+    def recv(self, size: int, flags: int = 0, /) -> bytes:
+        """Return all that is there: os-ken asks for each header and body, and would wait for the interpreter twice."""
+        return super().recv(max(size, READ_BYTES), flags)
 
 
 def socket_pair() -> tuple[PairSocket, socket.socket]:

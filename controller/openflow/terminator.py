@@ -15,7 +15,8 @@ import time
 from collections.abc import Awaitable, Callable
 
 from controller.openflow.channel import OpenFlowChannel
-from controller.openflow.datapath import configure, socket_pair
+from controller.openflow.datapath import READ_BYTES, SOCKET_SECONDS, configure, socket_pair
+from controller.openflow.outlet import Outlet
 from controller.openflow.tls import failure
 from controller.switches.channel import ChannelError
 from rdmp.tls import Identity, IdentityError, peer_certificate
@@ -23,7 +24,6 @@ from rdmp.tls import Identity, IdentityError, peer_certificate
 _log = logging.getLogger(__name__)
 HANDSHAKE_SECONDS = 5.0
 MAX_CONNECTIONS = 256
-READ_BYTES = 64 * 1024
 
 #: Called with the switch's name once its handshake is done; owns the channel from then on.
 Connected = Callable[[str, OpenFlowChannel], Awaitable[None]]
@@ -98,12 +98,13 @@ class Terminator:
             return
         ours, theirs = socket_pair()
         inner_reader, inner_writer = await asyncio.open_connection(sock=theirs)
+        outlet = Outlet(writer, SOCKET_SECONDS)
         # No task group: what it raises keeps this frame, and with it the whole connection, until the garbage collector
         # looks, which is rarely.
-        relays = [asyncio.create_task(_relay(reader, inner_writer)), asyncio.create_task(_relay(inner_reader, writer))]
+        relays = [asyncio.create_task(_relay(reader, inner_writer)), asyncio.create_task(outlet.relay(inner_reader))]
         try:
             try:
-                channel = await OpenFlowChannel.open(ours, f"{identity.name} ({address})")
+                channel = await OpenFlowChannel.open(ours, outlet, f"{identity.name} ({address})")
             except ChannelError as error:
                 _log.info("no handshake: %s", error)
                 why = f"switch {identity.name} ended the OpenFlow handshake, or was silent: is it set to OpenFlow 1.3?"

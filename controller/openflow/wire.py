@@ -9,7 +9,6 @@ it, with their transaction ids, are packed anew.  Tests compare every byte with 
 from __future__ import annotations
 
 import struct
-import threading
 from collections.abc import Iterator, Mapping, Sequence
 
 from os_ken.ofproto import ofproto_common, ofproto_v1_3
@@ -76,7 +75,6 @@ class _Kept:
     def __init__(self, most: int) -> None:
         self._most = most
         self._bodies: dict[int, tuple[FlowEntry, bytes]] = {}
-        self._lock = threading.Lock()
 
     def body(self, entry: FlowEntry) -> bytes:
         """Return the body of the message that adds an entry."""
@@ -84,10 +82,9 @@ class _Kept:
         if found is not None:
             return found[1]
         body = _addition(entry)
-        with self._lock:
-            while len(self._bodies) >= self._most:
-                del self._bodies[next(iter(self._bodies))]
-            self._bodies[id(entry)] = (entry, body)
+        while len(self._bodies) >= self._most:
+            del self._bodies[next(iter(self._bodies))]
+        self._bodies[id(entry)] = (entry, body)
         return body
 
 
