@@ -49,6 +49,7 @@ class ControllerParticipant(Participant):
         self.restored = asyncio.Event()
         """Set once the committed intent is known: before, no switch may be compared with it."""
         self._ledger = Ledger()
+        self._near: dict[str, Compilation] = {}  # what the newest admission leads to, until its vote has left
         self._tenure = tenure
         self._allow_absent = allow_absent
         self._wait_seconds = wait_seconds
@@ -84,8 +85,12 @@ class ControllerParticipant(Participant):
         if one.dark and (failed := self._that_matter(await self.switches.bring_all())):
             raise Refused("; ".join(failed.values()))
         if not one.dark and one.stages.keys() == {"admit"}:  # no node has to start, so the decision is near
-            self.switches.expect(outcome)
+            self._near = {tx.id: outcome}
         return Effect(detail={"entries": self._counts()})
+
+    def voted(self, tx_id: str) -> None:
+        if (outcome := self._near.pop(tx_id, None)) is not None:
+            self.switches.expect(outcome)
 
     async def _require_switches(self, now: Compilation, outcome: Compilation) -> None:
         """Refuse what needs a switch that is away, or what those that are here do not have."""

@@ -193,7 +193,7 @@ class EventBus:
                 cursor = event.index + 1
                 if any(matches(pattern, event.topic) for pattern in topics):
                     yield event
-            if not events:
+            if len(events) < self._limits.event_batch:
                 await coming.wait()
 
     async def subscribe(self, session: Session, number: str, topics: tuple[str, ...], from_index: int | None) -> int:

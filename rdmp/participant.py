@@ -75,6 +75,9 @@ class Participant(ABC):
         Any other exception also votes no.  It is cancelled when the transaction is aborted or its deadline passes.
         """
 
+    def voted(self, tx_id: str) -> None:  # noqa: B027
+        """The yes is durable and on its way, perhaps once more: what is begun now delays no vote.  Must not raise."""
+
     @abstractmethod
     async def commit(self, tx: Transaction, stage: str) -> Effect:
         """Carry out one stage.  When it raises, it is repeated with a bounded back-off, for ever."""

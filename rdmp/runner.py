@@ -197,6 +197,8 @@ class ParticipantRunner:
                     self._writes_waiting.set()
                 case Send(peer, message):
                     self._send(peer, message)
+                    if isinstance(message, Vote) and message.vote == "yes":
+                        self._participant.voted(message.tx)
                 case Run():
                     self._start_effect(output)
                 case CancelRun(tx):

@@ -193,8 +193,8 @@ class Transactions:
             delay = min(2 * delay, self._limits.write_retry_max)
         if record.state != "preparing":
             drive.decided.set()
-        self._changed()  # with a decision the log appended its events, too
         self._apply(drive, drive.machine.written(record, self._loop.time()))
+        self._changed()  # with a decision the log appended its events, too; their readers come after the participants
 
     async def _carry_out(self, write: Create | Decide | Advance) -> TxRecord:
         record = write.record

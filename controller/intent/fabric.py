@@ -262,7 +262,7 @@ class ServiceAddress:
     address: IPv4Address
     address6: IPv6Address | None
     slots: tuple[str, ...]
-    pins: Mapping[IPv4Network, str] = field(default_factory=dict)
+    pins: Mapping[IPv4Network, str] = field(default_factory=dict, hash=False)
     wakes: bool = False
 
     @property

@@ -19,12 +19,13 @@ from controller.switches.connection import SwitchConnection
 
 _log = logging.getLogger(__name__)
 
-#: Time for the own vote to be journalled and sent first: its thread needs the interpreter too.
-VOTE_SECONDS = 0.001
 #: How long changes wait in a switch for their decision; Open vSwitch's ``bundle-idle-timeout`` is 1 s at least.
 STAGED_SECONDS = 0.5
 #: Updates that wait so at one time.
 STAGED_UPDATES = 4
+#: After an admission the packets that waited for it go first: a switch sets up their way with the processor that
+#: would answer our reading.
+HEAD_START_SECONDS = 0.005
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -56,14 +57,10 @@ class Staging:
             task.add_done_callback(self._tasks.discard)
 
     def rounds(self, before: Mapping[str, TableSet], target: Compilation) -> tuple[Round, ...]:
-        """Return the rounds of an update: those that were staged, if they are for this very one."""
-        for staged in self._staged:
-            if staged.leads(before, target):
-                return staged.rounds
-        return rounds(before, target.tables, target.is_egress, target.ending)
+        """Return the rounds that were staged for this very update; none if there are no such."""
+        return next((staged.rounds for staged in self._staged if staged.leads(before, target)), ())
 
     async def _stage(self, connections: Mapping[str, SwitchConnection], target: Compilation) -> None:
-        await asyncio.sleep(VOTE_SECONDS)
         before = {name: one.confirmed for name, one in connections.items() if one.confirmed is not None}
         if before.keys() != connections.keys():
             return
@@ -106,13 +103,16 @@ class Update:
         await self._everywhere(self._connections, lambda name: self._connections[name].ensure_known())
         ready = [name for name in self._connections if name not in self._failed]
         before = {name: await self._connections[name].ensure_known() for name in ready}
-        for changes in staging.rounds(before, self._target):
+        target, staged = self._target, staging.rounds(before, self._target)
+        for changes in staged or rounds(before, target.tables, target.is_egress, target.ending):
             await self._everywhere(self._unfailed(changes), partial(self._apply, changes))
             if self._failed.keys() & changes.keys() & self._target.tables.keys():
                 for name in self._made:  # nothing was read back: the next try looks first
                     self._connections[name].known = None
                 return self._failed
-        applied(self._target.intent)
+        applied(target.intent)
+        if staged:
+            await asyncio.sleep(HEAD_START_SECONDS)
         await self._everywhere(self._unfailed(ready), self._confirm)
         await self._everywhere(self._unfailed(ready), self._set_ports)
         return self._failed

@@ -39,7 +39,7 @@ from controller.entries.flows import (
     make_cookie,
     match,
 )
-from controller.intent.fabric import Intent, Network, ServiceAddress
+from controller.intent.fabric import Intent, ServiceAddress
 from controller.profiles.openvswitch.reach import TABLE_DELIVER
 
 TABLE_SERVICE = 20
@@ -64,6 +64,7 @@ ALIVE, DROPPED = GENERATION_MASK + 1, 2 * (GENERATION_MASK + 1)
 #: Learned entries of one service in one switch; later connections stay at their slot only.
 LEARNED_LIMIT = 65536
 REMEMBERED_SLOTS = 65536
+REMEMBERED_SERVICES = 1024
 #: The meters of first packets, by the id of the network, and what each lets pass: in a second, and at once.
 WAKE_METERS = range(OUR_TAG << 12, (OUR_TAG + 1) << 12)
 WAKE_RATE, WAKE_BURST = 50, 64
@@ -78,7 +79,9 @@ def service_entries(intent: Intent) -> Iterator[FlowEntry]:
     yield FlowEntry(TABLE_SERVICE, 0, match(), (Goto(TABLE_DELIVER),), base)
     yield FlowEntry(TABLE_CHOOSE, 0, match(), (), base)
     for service in intent.services.values():
-        yield from _of_one(service, intent.networks[service.network], intent)
+        members = tuple((node, int(intent.bindings[node].address)) for node in dict.fromkeys(service.slots))
+        number, generation = intent.networks[service.network].number, intent.generations.get(service.key, 0)
+        yield from _remembered(service, number, members, generation)
 
 
 def service_cookie(service: ServiceAddress, generation: int = 0) -> int:
@@ -88,31 +91,26 @@ def service_cookie(service: ServiceAddress, generation: int = 0) -> int:
 
 def wake_meters(intent: Intent) -> Iterator[MeterEntry]:
     """Yield a meter for each network that wakes.  It stays while that is awake: no bundle could take it along."""
-    return (_wake_meter(intent.networks[one.network]) for one in intent.services.values() if one.wakes)
+    return (_wake_meter(intent.networks[one.network].number) for one in intent.services.values() if one.wakes)
 
 
-def _wake_meter(network: Network) -> MeterEntry:
-    return MeterEntry(WAKE_METERS[network.number % len(WAKE_METERS)], WAKE_RATE, WAKE_BURST)
+def _wake_meter(network: int) -> MeterEntry:
+    return MeterEntry(WAKE_METERS[network % len(WAKE_METERS)], WAKE_RATE, WAKE_BURST)
 
 
 def settling_entries(intent: Intent) -> Mapping[int, tuple[FlowEntry, ...]]:
     """Return by owner what drops, once, each SYN that the cache might not have followed to another member yet."""
-    found = {}
-    for service in intent.services.values():
-        passing = make_cookie(Kind.LEARNED, crc_owner(service.key), TABLE_AGAIN)
-        found[service_cookie(service)] = tuple(
-            FlowEntry(
-                TABLE_AGAIN,
-                150,
-                match(**there, ip_proto=PROTO_TCP),
-                _dropped(service, family),
-                passing,
-                SETTLING,
-            )
-            for family, there in _addresses(service)
-            if service.slots
-        )
-    return found
+    return {service_cookie(service): _settling(service) for service in intent.services.values()}
+
+
+@lru_cache(maxsize=REMEMBERED_SERVICES)
+def _settling(service: ServiceAddress) -> tuple[FlowEntry, ...]:
+    passing = make_cookie(Kind.LEARNED, crc_owner(service.key), TABLE_AGAIN)
+    return tuple(
+        FlowEntry(TABLE_AGAIN, 150, match(**there, ip_proto=PROTO_TCP), _dropped(service, family), passing, SETTLING)
+        for family, there in _addresses(service)
+        if service.slots
+    )
 
 
 def _addresses(service: ServiceAddress) -> Iterator[tuple[Family, Mapping[str, int]]]:
@@ -122,16 +120,23 @@ def _addresses(service: ServiceAddress) -> Iterator[tuple[Family, Mapping[str, i
             yield family, {"eth_type": family.eth_type, family.target: int(address)}
 
 
-def _of_one(service: ServiceAddress, network: Network, intent: Intent) -> Iterator[FlowEntry]:
-    owner, cookie = service_cookie(service), service_cookie(service, intent.generations.get(service.key, 0))
-    members = {node: int(intent.bindings[node].address) for node in service.slots}
+@lru_cache(maxsize=REMEMBERED_SERVICES)
+def _remembered(
+    service: ServiceAddress, network: int, members: tuple[tuple[str, int], ...], generation: int
+) -> tuple[FlowEntry, ...]:
+    """Return the entries of one service; an admission shall not take longer for each other service that there is."""
+    return tuple(_of_one(service, network, dict(members), generation))
+
+
+def _of_one(service: ServiceAddress, network: int, members: Mapping[str, int], generation: int) -> Iterator[FlowEntry]:
+    owner, cookie = service_cookie(service), service_cookie(service, generation)
     for family, there in _addresses(service):
-        enter = (SetField("reg4", network.number), Resubmit(TABLE_LEARNED), Resubmit(TABLE_REUSED), Goto(TABLE_CHOOSE))
+        enter = (SetField("reg4", network), Resubmit(TABLE_LEARNED), Resubmit(TABLE_REUSED), Goto(TABLE_CHOOSE))
         yield FlowEntry(TABLE_SERVICE, 100, match(**there), enter, cookie)
         yield from _choice(service, network, family, partial(match, **there), cookie)
         yield from _again(service, family, partial(match, **there), members.values(), cookie)
     for slot, node in enumerate(service.slots):
-        yield _slot(network.number, slot, members[node], owner)
+        yield _slot(network, slot, members[node], owner)
 
 
 @lru_cache(maxsize=REMEMBERED_SLOTS)
@@ -139,9 +144,7 @@ def _slot(network: int, slot: int, member: int, cookie: int) -> FlowEntry:
     return FlowEntry(TABLE_SLOT, 100, match(reg3=slot, reg4=network), (SetField("reg2", member),), cookie)
 
 
-def _choice(
-    service: ServiceAddress, network: Network, family: Family, there: Matching, cookie: int
-) -> Iterator[FlowEntry]:
+def _choice(service: ServiceAddress, network: int, family: Family, there: Matching, cookie: int) -> Iterator[FlowEntry]:
     opens: tuple[Action, ...] = ()
     opens_again: tuple[Action, ...] = ()
     unknown: tuple[Action, ...] = ()
