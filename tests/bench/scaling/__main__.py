@@ -21,7 +21,7 @@ from lab.demo.world import WorldError
 from lab.settings import Settings
 from rdmp.rpc import RpcError
 from tests.accept import shop
-from tests.accept.scaling import CPUS, PORT, SERVICE, Balanced, manual, sleeping
+from tests.accept.scaling import CPUS, PORT, SCALE, SERVICE, Balanced, document, manual, sleeping
 from tests.bench.measure import docker_run, processor
 from tests.bench.rdmp.support import load, say
 from tests.bench.scaling import admission, many, report
@@ -47,6 +47,10 @@ async def _admissions(balanced: Balanced, found: Result) -> None:
     for name, admissions in (("idle", idle), ("under load", loaded)):
         found.hops[name] = admission.summary(admissions)
         found.call[f"Odyssey, standby node, {name}"] = [hops[admission.ANSWERED] for hops in admissions]
+    await balanced.apply(document(scale=SCALE | {"standby": 1}, thresholds=[admission.THRESHOLD]))
+    decided = await admission.measure_threshold(world, sizes.admissions // 2)
+    found.hops["threshold"] = admission.summary(decided)
+    found.event["Odyssey, standby node, idle"] = [hops[admission.ANSWERED] for hops in decided]
     await world.settled()
     node = (await world.nodes("web"))[0]
     like = world, node["host"], node["image"], node["node"]

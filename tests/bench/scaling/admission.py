@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
 """``python -m tests.bench.scaling.admission [N]``: admit a standby node N times on a lab that is up, and time each hop.
 
-All times are seconds since the call left.  Those inside a transaction are odysseyd's own (``bus trace``), on the same
-clock.  A client at the border opens a connection to the node every millisecond from the decision on, and sends one
-request on the first that opens.
+All times are seconds since the call or event left.  Those inside a transaction are odysseyd's own (``bus trace``), on
+the same clock.  A client at the border opens a connection to the node every millisecond from the decision on, and sends
+one request on the first that opens.
 """
 
 from __future__ import annotations
@@ -16,15 +16,16 @@ import secrets
 import socket
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from lab import Lab
 from lab.demo import netns
 from lab.demo.world import World, WorldError, until
-from rdmp.client import Client
+from rdmp.client import Client, Subscription
 from rdmp.endpoints import Endpoint
 from rdmp.rpc import RpcError
 
@@ -39,6 +40,10 @@ REST = 0.3  # s before each call, for what the start of the standby node left to
 
 #: When each hop of one admission was reached, by its name.
 Hops = Mapping[str, float]
+#: Has a node admitted and sets the event at the decision; returns the transaction's id once that has ended.
+Trigger = Callable[[asyncio.Event], Awaitable[str]]
+#: What ``measure_threshold`` needs of the network: it decides as soon as a value comes.
+THRESHOLD = {"metric": "event.nodes", "target": 1, "upAfter": 0, "downAfter": 5}
 
 
 async def measure(world: World, count: int) -> list[Hops]:
@@ -48,7 +53,20 @@ async def measure(world: World, count: int) -> list[Hops]:
         await client.connect(Endpoint.parse(f"unix:{world.lab.settings.unix_socket}"))
         for _ in range(count):
             await client.call("service.call", _scaling(world, 1), timeout=TIMEOUT)
-            found.append(await _admit(world, client, await _standby(world)))
+            found.append(await _admit(world, partial(_call, world, client), await _standby(world)))
+    return found
+
+
+async def measure_threshold(world: World, count: int) -> list[Hops]:
+    """The same by ``THRESHOLD``, timed from the event that breaches it.  Raises WorldError."""
+    found, topic = [], f"scaling.{world.platform}.{NETWORK}"
+    for _ in range(count):
+        async with Client() as client:
+            await client.connect(Endpoint.parse(f"unix:{world.lab.settings.unix_socket}"))
+            await client.publish(topic, {"metrics": {"nodes": 1}, "seconds": TIMEOUT})
+            address = await _standby(world)
+            events = await client.subscribe(["tx.decided", "tx.finished"])
+            found.append(await _admit(world, partial(_breach, client, topic, events), address))
     return found
 
 
@@ -80,21 +98,33 @@ async def _standby(world: World) -> str:
     return str(node["address"])
 
 
-async def _admit(world: World, client: Client, address: str) -> Hops:
-    request, decided = _scaling(world, 2), asyncio.Event()
-
+async def _call(world: World, client: Client, decided: asyncio.Event) -> str:
     def progress(message: Mapping[str, Any]) -> None:
         if message.get("state") == "committed":
             decided.set()
 
+    answer = await client.call("service.call", _scaling(world, 2), on_progress=progress, timeout=TIMEOUT)
+    if answer["state"] != "done":
+        raise WorldError(f"scaleNetwork {answer['id']} ended as {answer['state']}: {answer.get('error')}")
+    return str(answer["transactions"][0]["id"])
+
+
+async def _breach(client: Client, topic: str, events: Subscription, decided: asyncio.Event) -> str:
+    async with asyncio.timeout(TIMEOUT):
+        await client.publish(topic, {"metrics": {"nodes": 2}, "seconds": TIMEOUT})
+        while (event := await anext(events)).topic != "tx.finished":
+            decided.set()
+    return str(event.data["tx"])
+
+
+async def _admit(world: World, trigger: Trigger, address: str) -> Hops:
+    decided = asyncio.Event()
     sockets = netns.inside(world.lab.netns("edge"), lambda: [socket.socket() for _ in range(KNOCKS)])
     asking = asyncio.create_task(_first_answer(sockets, address, decided))
     try:
         begun = time.time()
-        answer = await client.call("service.call", request, on_progress=progress, timeout=TIMEOUT)
-        moments = {"call answered": time.time()}
-        if answer["state"] != "done":
-            raise WorldError(f"scaleNetwork {request['id']} ended as {answer['state']}: {answer.get('error')}")
+        tx = await trigger(decided)
+        moments = {"end told": time.time()}
         await asyncio.wait([asking], timeout=TIMEOUT)
         if not asking.done():
             raise WorldError(f"{address} was admitted and did not answer within {TIMEOUT:g} s")
@@ -104,7 +134,7 @@ async def _admit(world: World, client: Client, address: str) -> Hops:
         await asyncio.wait([asking])
         for one in sockets:
             one.close()
-    moments.update(_traced(await world.ask("bus.trace", {"id": answer["transactions"][0]["id"]})))
+    moments.update(_traced(await world.ask("bus.trace", {"id": tx})))
     return {name: moment - begun for name, moment in moments.items()}
 
 

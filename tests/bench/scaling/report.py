@@ -39,12 +39,13 @@ class Sizes:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """All of one run. `call`, `zero` and `breach` are until the first answer of the new node."""
+    """All of one run. `call`, `event`, `zero` and `breach` are until the first answer of the new node."""
 
     date: str
     machine: str
     sizes: Sizes
     call: Times = field(default_factory=dict)
+    event: Times = field(default_factory=dict)
     zero: Times = field(default_factory=dict)
     breach: Times = field(default_factory=dict)
     many: Times = field(default_factory=dict)
@@ -88,7 +89,10 @@ def text(result: Result) -> str:
 
 
 def _first(result: Result) -> list[str]:
-    starts = {"a call": result.call, "a SYN, at 0 nodes": result.zero, f"load {LOW} to {BREACH} %": result.breach}
+    starts = {
+        "a call": result.call, "an event above a threshold": result.event, "a SYN, at 0 nodes": result.zero,
+        f"load {LOW} to {BREACH} %": result.breach,
+    }  # fmt: skip
     times = [
         (start, name, len(turns), _ms(median(turns)), _ms(max(turns)))
         for start, found in starts.items() for name, turns in found.items()
@@ -107,7 +111,7 @@ def _first(result: Result) -> list[str]:
             rise of load, waits for its share of {rate(BREACH):.0f} requests a second, which adds about 0.1 s.
         """),
         "### Each hop of an admission",
-        _table(("ms since the call left", *(f"{name}, {rank}" for name, rank in columns)), hops),
+        _table(("ms since the call or event left", *(f"{name}, {rank}" for name, rank in columns)), hops),
         "Of fewer than 100 turns p99 is the slowest. `make accept ONLY=scaling-4` takes 200 of each kind.",
     ]
 
