@@ -34,6 +34,7 @@ async def staged(balanced: Controller, monkeypatch: pytest.MonkeyPatch) -> Trans
     await balanced.carry_out(intent(["app-1"] * 2) | {"binding/app-2": binding("app-2", "standby")})
     tx = balanced.transaction({"prepare": {"changes": ADMISSION}, "stages": {"admit": {"changes": ADMISSION}}})
     await balanced.participant.prepare(tx)
+    balanced.participant.voted(tx.id)
     await balanced.until(lambda: channel(balanced)._staged, "staged")
     return tx
 
