@@ -234,9 +234,11 @@ def _member(outlook: Outlook, node: NodeState, network: Network) -> Member:
     """A node as it serves now; while its agent tells nothing of it, it is neither counted on nor touched."""
     seen = outlook.sees(node)
     well = seen.healthy is True
+    unmanaged = node.host not in outlook.state.present or (seen.healthy is None and bool(seen.reason))
     return Member(
         node.name, node.revision, node.phase, verdict(outlook, node).kind, known=seen.healthy is not None, serves=well,
         proven=well and outlook.served(node) >= network.update.soak,
+        stranded=unmanaged and node.phase == STANDBY and not network.stateful,  # another one would lack its data
     )  # fmt: skip
 
 

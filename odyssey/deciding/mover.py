@@ -23,7 +23,7 @@ class Member:
     """A node: `phase` is admitted, standby, or coming while it is being started.
 
     `serves` tells whether it is healthy now, `proven` whether it has been so for long enough, and `known` is False
-    where nobody can tell.
+    where nobody can tell. It is `stranded` while it stands by on a host that cannot admit it.
     """
 
     name: str
@@ -33,6 +33,7 @@ class Member:
     known: bool = True
     serves: bool = True
     proven: bool = True
+    stranded: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +96,7 @@ def move(members: Sequence[Member], terms: Terms) -> Move:
     spare = reserve.left()
     if len(spare) < terms.standby and not start:  # those that shall serve come first
         start[terms.safe] += terms.standby - len(spare)
-    surplus = spare[terms.standby :] if not wishes else []
+    surplus = [one for one in spare[terms.standby :] if not one.stranded] if not wishes else []
     unfit = [member for member in live if member.phase == STANDBY and member.verdict is Kind.LEAVE]
     waiting = "" if not (leave or wishes) else _waits(terms, start, admit)
     return Move(
@@ -142,7 +143,7 @@ class _Reserve:
 
     def coming(self, revision: int) -> bool:
         """Whether a node of a revision is on its way; it is counted once."""
-        return self._take(one for one in self._members if one.revision == revision) is not None
+        return self._take(one for one in self._members if one.revision == revision and not one.stranded) is not None
 
     def left(self) -> list[Member]:
         """Those that nobody took."""

@@ -17,13 +17,14 @@ from odyssey.model.inventory import Host
 from odyssey.model.ipam import AddressPool
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
+from odyssey.model.state import STANDBY
 from odyssey.planning.images import Image
 from odyssey.planning.separation import Separation
 from odyssey.planning.steps import PlanRefused
 from odyssey.planning.volumes import mounts, other_owner
 from schemas import Fault
 
-_Rank = tuple[bool, bool, int, int, int, bool, bool, int, float, str]
+_Rank = tuple[bool, bool, int, int, int, bool, bool, int, int, float, str]
 """The lowest host is chosen; its name comes last."""
 
 
@@ -36,6 +37,7 @@ class _Room:
     memory: int = 0
     nodes: int = 0
     networks: Counter[str] = field(default_factory=Counter)
+    standby: Counter[str] = field(default_factory=Counter)
 
     def take(self, key: str, network: Network | None) -> None:
         self.nodes += 1
@@ -111,6 +113,7 @@ class Allocator:
             if node.host in self._rooms:
                 self._spread.take(self._rooms[node.host].host, node.key, node.revision)
                 self._rooms[node.host].take(node.key, snapshot.definition(node))
+                self._rooms[node.host].standby[node.key] += node.phase == STANDBY
 
     def place(self, network: Network, node: str, image: Image, home: str | None) -> tuple[str, IPv4Address]:
         """The host and the address of a new node. Raises PlanRefused with the numbers of each host.
@@ -129,7 +132,8 @@ class Allocator:
             lacks, foreign = name not in image.holders, self._separation.foreign(name, network)
             pull = lacks and not image.shared  # a registry may be far, or down
             crowd = self._spread.crowd(room.host, network)
-            ranks[name] = (pull, foreign, *crowd, (name, node) not in self._left, lacks, room.nodes, room.used(), name)
+            full = room.standby[network.key], room.nodes, room.used()  # one host shall not take all standby nodes along
+            ranks[name] = (pull, foreign, *crowd, (name, node) not in self._left, lacks, *full, name)
         if not ranks:
             raise PlanRefused(_no_host(network, node, reasons))
         best = min(ranks.values())

@@ -110,3 +110,11 @@ async def test_an_admission_that_hangs_is_explained_before_its_deadline(orchestr
     assert "one of controller, h" in await until(limit)
     gate.set()
     await explained(orchestra, admitted=2, limit=None)
+
+
+async def test_it_grows_while_the_agent_of_a_standby_node_is_away(orchestra: Orchestra) -> None:
+    nodes = (await explained(orchestra, standby=2))["nodes"]
+    await orchestra.leave(nodes[-1]["host"])
+    async with orchestra.operator() as client:
+        await client.publish("scaling.shop.app", {"atLeast": 3, "seconds": 600})
+    await explained(orchestra, admitted=3)

@@ -80,3 +80,11 @@ def test_the_last_node_does_not_go_for_an_update_because_it_is_unwell_for_a_mome
     unwell = Member("a-1", 1, "admitted", Kind.LEAVE, serves=False, proven=False)
     step = move([unwell], Terms(count=1, wanted=2))
     assert (step.withdraw, step.start) == ((), {2: 1})
+
+
+def test_nobody_waits_for_a_standby_node_that_its_host_cannot_admit() -> None:
+    stranded = Member("n9", 1, STANDBY, known=False, serves=False, stranded=True)
+    assert move([stranded], Terms(1, standby=1)) == Move(start={1: 1})
+    assert not move([stranded, Member("n1", 1, COMING)], Terms(1, standby=1))
+    assert move([stranded, Member("n1", 1, STANDBY)], Terms(1, standby=1)) == Move(admit=("n1",))
+    assert not move([stranded, Member("n1", 1, STANDBY)], Terms(0, standby=1))
