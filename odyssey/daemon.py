@@ -163,7 +163,7 @@ def _assemble(
     certificates = Certificates(hub, config.pki_dir)
     cabling = Cabling(state.view, questions)
     alarms = Alarms(
-        state.view, questions, hub, cabling, bus, certificates, decider, leadership.status, config.state_dir,
+        state.view, questions, hub, cabling, bus, certificates, decider, scaler, leadership.status, config.state_dir,
         config.limits.start_grace,
     )  # fmt: skip
     calls = ServiceCalls(engine, roles)

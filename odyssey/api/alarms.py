@@ -20,6 +20,7 @@ from odyssey.model.sight import Sight, Silence, Told
 from odyssey.orchestrator.certificates import Certificates
 from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.questions import Questions
+from odyssey.orchestrator.scaler import Scaler
 from odyssey.planning.participants import PARTICIPANTS, expected
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
@@ -35,7 +36,8 @@ class Alarms:
 
     def __init__(
         self, view: StateView, questions: Questions, hub: Hub, cabling: Cabling, bus: Bus,
-        certificates: Certificates, decider: Decider, controllers: Callable[[], Answer], folder: Path, grace: float,
+        certificates: Certificates, decider: Decider, scaler: Scaler, controllers: Callable[[], Answer], folder: Path,
+        grace: float,
     ) -> None:  # fmt: skip
         """`controllers` tells who leads; `folder` is where the store lies.
 
@@ -51,6 +53,7 @@ class Alarms:
         self._certificates = certificates
         self._controllers = controllers
         self._decider = decider
+        self._scaler = scaler
 
     @answers("alarm.list", "platform")
     async def list(self, asked: Asked) -> Answer:
@@ -110,7 +113,7 @@ class Alarms:
             fenced=self._hub.fenced(), epoch=self._hub.epoch, agents=agents, vitals=vitals,
             fabric=fabric, cables=await self._cables(fabric, agents), controllers=self._leading(), netconf=netconf,
             transactions=self._bus.unfinished(), held=held, certificates=self._certificates.known(),
-            waits=self._decider.waits, frozen=self._decider.frozen,
+            waits=self._decider.waits, blind=self._scaler.blind(), frozen=self._decider.frozen,
         )  # fmt: skip
 
     async def _ask(self, name: str, method: str) -> Told:

@@ -11,6 +11,7 @@ from typing import Any
 import schemas
 from odyssey.api.roles import AccessRole, Permission, Subject, authorise
 from odyssey.model.faults import fault
+from odyssey.model.thresholds import EVENT
 from odyssey.security.ratelimit import RateLimiter
 from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
@@ -55,14 +56,13 @@ class ScalingEvents:
             raise _invalid(fault("$.topic", topic, "scaling.PLATFORM.NETWORK"))
         _, platform, network = topic.split(".")
         authorise(publisher, Permission(f"publish:{topic}", platform, network), self._roles)
-        declared = self._view.documents.get(f"platform/{platform}", {}).get("networks", {}).get(network)
+        declared = self._view.state().network(f"{platform}/{network}")
         if declared is None:
             raise _invalid(fault("$.topic", topic, f"a network that exists; there is no {platform}/{network}"))
-        if not declared.get("thresholds"):
+        if not declared.thresholds:
             expected = f"a network that scales by itself; give {platform}/{network} `thresholds` in its document"
             raise _invalid(fault("$.topic", topic, expected))
-        named = (threshold["metric"] for threshold in declared["thresholds"])
-        return frozenset(name.removeprefix("event.") for name in named if name.startswith("event."))
+        return frozenset(one.metric.removeprefix(EVENT) for one in declared.thresholds if one.published)
 
 
 def check_topic(topic: str) -> None:

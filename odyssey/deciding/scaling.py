@@ -89,6 +89,11 @@ class Standing:
         return any(window.newest.nodes > max(window.least, self.was) for window in self.windows)
 
     @property
+    def blind(self) -> str:
+        """The first value that a rule has to do without, for people; empty if there is none."""
+        return next((one.newest.blind for one in self.windows if one.newest.blind), "")
+
+    @property
     def age(self) -> float:
         """Seconds since all of its values were known."""
         return self.windows[0].now - self.seen
@@ -173,7 +178,8 @@ def _shrunk(network: Network, standing: Standing, now: float) -> Standing:
     reason = _asks(first, first.nodes) if first.nodes or first.trigger != "connection" else "nobody is connected"
     wait = max(one.keeps(count) for one in windows)
     wait = max(wait, standing.grown + min(one.newest.down_after for one in windows) - now)
-    if blind := next((one.newest.blind for one in windows if one.newest.blind), ""):
+    blind = next((one.newest.blind for one in windows if one.newest.blind), "")
+    if blind and (first.nodes < count or standing.age > STALE):  # else it is likely a node that has just started
         reason = f"it does not shrink blind: {blind}"
     elif first.nodes > count:
         reason += f"; it grows once that has lasted {first.up_after:g} s"

@@ -224,6 +224,7 @@ def _network_alarms(sight: Sight, nodes: Iterable[Json], platform: str | None = 
                 yield from _sick(sight, key, by_network[key])
             yield from _restarted(sight, by_network[key])
             yield from _missing(sight, key)
+            yield from _blind(sight, key)
 
 
 def _sick(sight: Sight, key: str, nodes: Iterable[Json]) -> Iterator[Alarm]:
@@ -299,6 +300,16 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     elif (ready := phases.count(STANDBY)) < scale.get("standby", 0) and wanted:
         text = f"{key} has {ready} of {plural(scale['standby'], 'standby node')}{because(why)}"
         yield Alarm(Severity.MINOR, f"network/{key}", text, remedy)
+
+
+def _blind(sight: Sight, key: str) -> Iterator[Alarm]:
+    """A threshold without its value, unless the alarm of a node or of its host tells why."""
+    if key not in sight.blind:
+        return
+    nodes = [node for node in sight.nodes if _key(node) == key and node["phase"] == ADMITTED]
+    if nodes and all(sight.seen(node) and not sight.trouble(node) for node in nodes):
+        text = f"{key} scales blind, and does not shrink: {sight.blind[key]}"
+        yield Alarm(Severity.MINOR, f"scaling/{key}", text, f"odysseyctl explain {key} shows each rule and value")
 
 
 def _rollouts(sight: Sight) -> Iterator[Alarm]:

@@ -71,6 +71,8 @@ class Sight:
     """Keys of documents that young ones are changing: what is on its way is no fault, unless it takes long."""
     waits: Mapping[str, str] = field(default_factory=dict)
     """By network, why it is not as wanted yet although nobody works on it."""
+    blind: Mapping[str, str] = field(default_factory=dict)
+    """By network, a value that its thresholds lack."""
     frozen: str | None = None
     """Why nothing is moved at all."""
     certificates: Sequence[Certificate] = ()

@@ -36,6 +36,8 @@ SHARE = 0.1
 """The share of odysseyd's time that looking may take, however much news there is."""
 REST = 1.0
 """Seconds until something that failed is tried again."""
+BLIND_SECONDS = 10.0
+"""How long a value may be missing until that is an alarm."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +121,10 @@ class Scaler:
         short = key in state.networks and len(state.admitted(key)) < state.networks[key].count
         room = waits if short and waits.startswith(NO_ROOM) else ""
         return self._failures.get(key) or self._stalled(key) or room or self.standings[key].limit
+
+    def blind(self) -> dict[str, str]:
+        """By network, the value that it has had to do without for a while."""
+        return {key: one.blind for key, one in self.standings.items() if one.age > BLIND_SECONDS}
 
     def _stalled(self, key: str) -> str:
         """The transaction of a change that should have ended long ago, for people; empty if there is none."""
