@@ -8,14 +8,15 @@ import itertools
 import math
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Any
 
 from docker.errors import NotFound
 from docker.types import EndpointSpec, Mount, Resources, ServiceMode
 
-from lab import Lab
+from agents.metrics.cgroup import Cgroup, folders
+from lab import Lab, LabError
 from lab.demo import netns
 from lab.demo.load import Load
 from lab.shell import wait_until
@@ -26,6 +27,7 @@ from tests.bench.update.swarm import LIMIT, NETWORK, SERVICE, Swarm
 
 MEAN = 0.5
 """Seconds over which the processor is measured, as by our agents."""
+LATE = 3.0  # s by which the script may fall behind its period; else the comparison would be unfair
 LOOK = 0.1  # s between two questions whether all tasks run
 NANO = 10**9
 CHECK = f"""
@@ -113,12 +115,14 @@ class Tasks(Swarm):
         filters["label"] = f"com.docker.swarm.service.name={SERVICE}"
         return [(one.api, item["Id"]) for one in self._clients.values() for item in one.api.containers(filters=filters)]
 
-    def _used(self) -> dict[str, tuple[int, int]]:
-        found = {}
+    def _used(self) -> dict[str, tuple[float, float]]:
+        """When each cgroup was read, and its processor seconds. Docker's own `stats` take a second for each task."""
+        found, mounts = {}, Path("/proc/self/mountinfo").read_text(encoding="utf-8")
         for api, name in self._containers(health="healthy"):
-            with suppress(NotFound):  # gone since it was listed
-                stats = api.stats(name, stream=False, one_shot=True)
-                found[name] = time.monotonic_ns(), stats["cpu_stats"]["cpu_usage"]["total_usage"]
+            with suppress(NotFound, OSError, LookupError):  # gone since it was listed
+                member = Path(f"/proc/{api.inspect_container(name)['State']['Pid']}/cgroup").read_text(encoding="utf-8")
+                with closing(Cgroup(folders(member, mounts, name))) as cgroup:
+                    found[name] = time.monotonic(), cgroup.cpu()
         return found
 
 
@@ -169,5 +173,7 @@ class Polled(Subject):
         for due in itertools.count(first, self._period):
             await asyncio.sleep(due - MEAN - time.time())
             looks.append((due, await asyncio.to_thread(self._tasks.percent)))
+            if time.time() - due > LATE:
+                raise LabError(f"Swarm's script is more than {LATE:g} s late; measure on a quieter machine")
             if (wanted := decide(count, looks, self._down_after)) != count:
                 await self.scale(count := wanted)
