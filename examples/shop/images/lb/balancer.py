@@ -175,7 +175,8 @@ def start() -> None:
 def apply() -> None:
     """Change the running HAProxy, then check that it is as the file says."""
     neighbours = read_neighbours()
-    if neighbours.get("draining") and "drain" not in ask(f"show map {DRAIN_MAP}"):
+    # A configuration for plain TCP has no such map, and answers with an error.
+    if neighbours.get("draining") and not ask(f"show map {DRAIN_MAP}").strip():
         execute([f"add map {DRAIN_MAP} drain 1"])
     wanted = targets(neighbours)
     execute(changes(parse_slots(ask(f"show servers state {BACKEND}")), wanted))
