@@ -286,7 +286,7 @@ def _goals(outlook: Outlook, network: Network, step: Move) -> Iterator[Decision]
         reason = reason if reason != "as wanted" else "nobody needs it"
         yield Decision(RetireGoal(*names, (name,), reason), reason, f"retire {name}")
     if network.stateful and (step.remove or step.retire or _is_bound(outlook, key)):
-        return  # volume or address is in use until the old node has ended, or out of reach
+        return  # volume or address is in use until the old node has ended
     free = iter(fresh(state, network, sum(step.start.values())))
     for revision, count in sorted(step.start.items(), reverse=True):
         if _may_start(outlook, key, revision):
@@ -300,7 +300,7 @@ def _is_bound(outlook: Outlook, key: str) -> bool:
     """Whether a node with a volume cannot start yet where and as it was."""
     state = outlook.state
     held = any(f"address/{address}" in state.reserved for address in state.networks[key].returning.values())
-    return held or bool(state.draining(key) or _left_behind(outlook, key))
+    return held or bool(state.draining(key))
 
 
 def _successors(

@@ -34,8 +34,10 @@ def scaling_faults(network: Network, platform: Platform, inventory: Inventory) -
         yield fault(network_path(name, "thresholds"), "only above", expected)
     if network.wakes and (why := _never_wakes(network, platform, inventory)) is not None:
         yield fault(network_path(name, "scale", "min"), 0, f"at least 1, or nothing could wake it: {why}")
-    if network.wakes and network.stateful and not network.clustered and scale.standby:
+    if network.wakes and (network.stateful or network.peers) and scale.standby:
         expected = "0 with min 0 and volumes: a standby node has other data than the one that went to sleep"
+        if network.peers:
+            expected = "0 with min 0 and peers: the connections of a standby node would keep it awake"
         yield fault(network_path(name, "scale", "standby"), scale.standby, expected)
     for number, threshold in enumerate(network.thresholds):
         for mark, expected in _threshold_faults(threshold, network):

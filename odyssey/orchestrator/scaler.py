@@ -16,7 +16,7 @@ from typing import Any
 
 from odyssey.deciding.recommendations import Load, watched
 from odyssey.deciding.scaling import Standing, scale
-from odyssey.model.naming import network_document
+from odyssey.model.naming import is_controller, network_document
 from odyssey.model.sight import NO_ROOM
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.loads import Demands, Reports
@@ -61,6 +61,7 @@ class Scaler:
     def __init__(self, engine: Engine, view: StateView, questions: Questions, hub: Hub, events: EventLog) -> None:
         self._engine = engine
         self._view = view
+        self._hub = hub
         self._news = asyncio.Event()
         self._reports = Reports(view, questions, self._news.set)
         self._demands = Demands(view, hub, events, self._news.set)
@@ -131,8 +132,9 @@ class Scaler:
         if key in self._works and time.monotonic() - self._began[key] > REST:
             for record in self._view.unfinished():
                 if record.state != "aborted" and network_document(key) in record.objects:
-                    who = ", ".join(sorted(record.participants))
-                    return f"one of {who} does not answer (odysseyctl tx show {record.id}; odysseyctl status)"
+                    names = self._hub.awaited(record.id)
+                    who = ", ".join(f"{name} or a switch" if is_controller(name) else name for name in names)
+                    return f"it waits for {who or 'the store'} (odysseyctl tx show {record.id}; odysseyctl status)"
         return ""
 
     async def _pursue(self, key: str, standing: Standing) -> None:

@@ -71,6 +71,8 @@ class Builder:
         self._steps: list[Step] = []
         self._fetches: dict[Fetch, None] = {}
         self._transactions = 0
+        self.awaited: set[str] = set()
+        """Objects that others work on, and after whose end it has to be planned anew."""
         self._starting = 0
 
     @property
@@ -239,6 +241,7 @@ class Builder:
         # What a transaction will reserve is locked from the start, or the plan would break in its middle on what an
         # unfinished transaction of somebody else holds.
         reserved = {name for step in self._steps if isinstance(step, TransactionStep) for name in step.objects}
+        reserved |= self.awaited
         changes = difference(self._before, self.now)
         notes = (
             *self.notes, *closed(self._before, self.now), *shown(self._before, self.now),
@@ -266,6 +269,7 @@ def returning(now: Snapshot, after: Snapshot, state: NetworkState) -> dict[str, 
     """The nodes with a volume that `state` still wants and that do not serve after a change, with their addresses.
 
     They are kept until they serve: to start one changes nothing that somebody with a better wish has to wait for.
+    A network that sleeps wants the node that served last: no other one has the newest data.
     """
     network = after.network(state.key)
     if network is None or not network.stateful:
@@ -274,8 +278,11 @@ def returning(now: Snapshot, after: Snapshot, state: NetworkState) -> dict[str, 
     known = {node.name: str(node.address) for node in now.left_behind() if node.key == state.key}
     known |= {node.name: str(node.address) for node in now.nodes_of(state.key, ADMITTED, DRAINING)}
     known |= state.returning
-    gone = sorted(known.keys() - serving, key=lambda name: (name not in state.returning, name))
-    return {name: known[name] for name in gone[: max(0, state.count - len(after.admitted(state.key)))]}
+    admitted = {node.name for node in after.admitted(state.key)}
+    last = [node.name for node in now.admitted(state.key)[:1] if network.wakes and not admitted]
+    gone = dict.fromkeys((*last, *sorted(state.returning.keys() - admitted), *sorted(known.keys() - serving)))
+    wanted = max(state.count, int(network.wakes))
+    return {name: known[name] for name in list(gone)[: max(0, wanted - len(admitted))]}
 
 
 def new_node(network: Network, ordinal: int, phase: str, **placed: Any) -> NodeState:

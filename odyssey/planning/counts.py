@@ -85,6 +85,8 @@ def ceilings(platform: Platform) -> Iterator[str]:
 def doubts(platform: Platform) -> Iterator[str]:
     """Notes on thresholds that may be right, and mostly are not."""
     for network in platform.networks.values():
+        if network.wakes and network.peers and not network.stateful:
+            yield f"{network.key} loses all that its members hold whenever it sleeps: give it volumes, or scale.min 1"
         for one in network.thresholds:
             if one.metric.startswith(APP) and "port" not in (network.metrics or {}) and network.control is None:
                 source = "without metrics.port or control only an agent's own source can tell it"

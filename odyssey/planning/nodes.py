@@ -45,6 +45,7 @@ def grow(builder: Builder, groups: Iterable[Sequence[Network]], target_of: Targe
         for network in networks:
             targets.append(target_of(network))
             builder.expect(network, len(targets[-1].start))
+            builder.awaited.update(node_document(node.name) for node in targets[-1].awaits)
         for batch in builder.batches([node for target in targets for node in target.promote]):
             turn(builder, batch, ADMITTED)
         _replace(builder, [node for target in targets for node in target.replace])

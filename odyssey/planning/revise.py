@@ -50,12 +50,17 @@ def replaced(now: Snapshot, platform: Platform) -> frozenset[str]:
     """The networks whose nodes have to be replaced until all are what a platform's document says."""
     keys = set()
     for network in platform.networks.values():
-        if network.key in now.networks and now.nodes_of(network.key):
+        if network.key in now.networks and _is_tried(now, network):
             template = template_of(platform.document["networks"][network.name])
             new = _revision(now, network, template)
             if now.rollout(network.key).active or _same(now, network, new) != now.rollout(network.key).wanted:
                 keys.add(network.key)
     return frozenset(keys)
+
+
+def _is_tried(now: Snapshot, network: Network) -> bool:
+    """Whether a new revision has to prove itself: the network has nodes, or is woken for it."""
+    return network.wakes or bool(now.nodes_of(network.key))
 
 
 def renew(builder: Builder, draft: Draft, key: str, secret: str, version: str) -> None:
@@ -114,7 +119,7 @@ def _change(builder: Builder, draft: Draft, network: Network, new: Revision) -> 
         _remember_first(now, draft, key)
     if number is None or known is None:
         number = rollout.newest + 1
-    if now.nodes_of(key):  # it is told now, and not by the first node that does not start
+    if _is_tried(now, network):  # it is told now, and not by the first node that does not start
         resolve_image(replace(network, revision=number, image_id=new.image_id), now)
     held = known_images(network.image, now)
     holders = [host for host, image in held.items() if image == new.image_id]
@@ -133,9 +138,10 @@ def begun(now: Snapshot, network: Network, number: int) -> Rollout:
     before = now.rollout(network.key)
     newest = max(before.newest, number)
     rollout = replace(before, before=before.safe, to=number, newest=newest, reason="", at="", by="")
-    if not now.nodes_of(network.key):
+    if not _is_tried(now, network):
         return replace(rollout, state=DONE, judged=True)
-    judged = network.update.canary is None or number == before.safe  # what serves already needs no canary
+    # What serves already needs no canary, and without old nodes there is nothing to compare one with.
+    judged = network.update.canary is None or number == before.safe or not now.nodes_of(network.key)
     return replace(rollout, state=RUNNING if judged else CANARY, judged=judged)
 
 

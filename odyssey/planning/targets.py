@@ -11,7 +11,7 @@ from odyssey.model.faults import fault, network_path
 from odyssey.model.naming import free_ordinals, node_document, node_name, node_ordinal
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
-from odyssey.model.state import NodeState
+from odyssey.model.state import STANDBY, NodeState
 from odyssey.planning.steps import PlanRefused
 
 
@@ -19,7 +19,8 @@ from odyssey.planning.steps import PlanRefused
 class Target:
     """How a network's admitted nodes have to change; `count` is how many there are afterwards.
 
-    `replace` are standby nodes that cannot serve and whose names are started anew.
+    `replace` are standby nodes that cannot serve and whose names are started anew. `awaits` are nodes with a volume
+    that somebody else is starting: in their place one with other data would serve.
     """
 
     network: Network
@@ -28,6 +29,7 @@ class Target:
     start: tuple[int, ...] = ()
     withdraw: tuple[NodeState, ...] = ()
     replace: tuple[NodeState, ...] = ()
+    awaits: tuple[NodeState, ...] = ()
 
     @property
     def reached(self) -> bool:
@@ -47,7 +49,9 @@ def to_count(snapshot: Snapshot, network: Network, count: int) -> Target:
         return Target(network, count, withdraw=() if moving else admitted[count:])
     promote = standby[:missing]
     start = fresh(snapshot, network, missing - len(promote))
-    return Target(network, count, promote=promote, start=start)
+    coming = (node for node in snapshot.pending.values() if node.key == network.key and node.phase == STANDBY)
+    awaits = tuple(coming) if network.stateful and len(promote) < missing else ()
+    return Target(network, count, promote=promote, start=start, awaits=awaits)
 
 
 def with_nodes(snapshot: Snapshot, network: Network, names: Collection[str], count: int) -> Target:
@@ -92,6 +96,7 @@ def fresh(snapshot: Snapshot, network: Network, count: int) -> tuple[int, ...]:
     """Ordinals for `count` new nodes: those whose volumes wait for them, and then the lowest that are free.
 
     They are fewer where a node with a volume is about to stop or to start anew: another name would mean other data.
+    A cluster without a member takes no others before one is back, or they would found it anew.
     """
     taken, state = snapshot.taken_names(), snapshot.networks.get(network.key)
     names = set(state.returning) if state is not None else set()
@@ -101,7 +106,8 @@ def fresh(snapshot: Snapshot, network: Network, count: int) -> tuple[int, ...]:
         names.update(node.name for node in snapshot.left_behind() if node.key == network.key)
     back = [node_ordinal(network.platform, network.name, name) for name in sorted(names - taken)]
     free = free_ordinals(network.platform, network.name, taken.union(names))
-    found = (*(one for one in back if one is not None), *islice(free, max(0, count - len(names))))
+    down = network.peers and state is not None and state.returning and not snapshot.admitted(network.key)
+    found = (*(one for one in back if one is not None), *islice(free, 0 if down else max(0, count - len(names))))
     return found[: max(0, count)]
 
 

@@ -128,7 +128,7 @@ class HomeGoal(NetworkGoal):
             if node.phase != STANDBY:
                 builder.drain([node])
             retire(builder, [builder.now.nodes[self.node]])
-        if self.node in builder.now.networks[network.key].returning:
+        if self.node in builder.now.networks[network.key].returning and self.wanted(builder.now):
             return ADMITTED
         return node.phase if node is not None and node.phase != DRAINING else None
 

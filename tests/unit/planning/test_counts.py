@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 import schemas
-from odyssey.planning.goals import CountGoal, StartGoal, plan
+from odyssey.planning.goals import CountGoal, EnsureAbsent, ScaleGoal, StartGoal, plan
 from tests.unit.deciding.test_scaling import APP, CPU, DB, changed, scaling
 from tests.unit.planning.wishes import apply_platform, remove_platform, scale_network
 from tests.unit.planning.worlds import Json, World, inventory, network, refusal, running, snapshot, titles
@@ -121,3 +121,33 @@ def test_a_plan_tells_of_thresholds_that_are_likely_a_mistake_and_changes_no_ser
     made = running(scaling(CPU)).wish(apply_platform(scaling(CPU | {"target": 0.6}, {"metric": "app.q", "target": 5})))
     assert "0.6 %, not 60 %" in made.notes[0] and "while app.q has no value" in made.notes[1]
     assert [change.kind for change in made.changes] == ["platform", "network"]
+
+
+def asleep(**more: object) -> World:
+    """`app` has volumes, and its second node was the last that served."""
+    world = running(changed(scaling(CPU, min=0), volumes={"/data": {}}, **more))
+    world.reach(ScaleGoal("shop", "app", 2))
+    world.reach(EnsureAbsent("shop", "app", ("shop-app-1",), 1))
+    world.reach(ScaleGoal("shop", "app", 0))
+    return world
+
+
+def test_the_node_that_served_last_wakes() -> None:
+    assert titles(asleep().reach(ScaleGoal("shop", "app", 1)).steps) == ["start shop-app-2"]
+
+
+def test_no_other_member_founds_a_cluster_anew_that_slept() -> None:
+    world = asleep(peers={"ports": [{"protocol": "tcp", "port": 2380}]})
+    assert titles(world.reach(ScaleGoal("shop", "app", 3)).steps) == ["start shop-app-2"]
+
+
+def test_a_call_waits_for_a_node_with_a_volume_that_is_starting() -> None:
+    state = asleep().state
+    started = plan(state, StartGoal("shop", "app", ("shop-app-2",), "", 1))
+    assert plan(state.expecting(started.placements()), ScaleGoal("shop", "app", 1)).locks & started.locks
+
+
+def test_a_new_revision_has_to_prove_itself_while_no_node_runs() -> None:
+    world = running(scaling(CPU, min=0))
+    world.wish(apply_platform(changed(scaling(CPU, min=0), environment={"A": "b"})))
+    assert not world.state.nodes_of(APP) and world.state.rollout(APP).moving
