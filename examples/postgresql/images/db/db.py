@@ -306,6 +306,9 @@ def main() -> None:
         shutil.copytree(TEMPLATE, unfinished)
         initdb(unfinished, "--sync-only")
         unfinished.rename(DATA)  # a start that is killed in the middle leaves nothing that looks like a database
+    # After a power cut these name a process id that one of our threads may have now. Nobody else has the volume.
+    for lock in (DATA / "postmaster.pid", *Path(SOCKETS).glob(".s.PGSQL.*.lock")):
+        lock.unlink(missing_ok=True)
     name = os.uname().nodename
     database = Database()
     threading.Thread(target=database.tend, name="tend", daemon=True).start()
