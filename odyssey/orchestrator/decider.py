@@ -149,8 +149,8 @@ class Decider:
         self._condemned &= state.nodes.keys()
         if self._outlook is not None and self._outlook.state.uses != state.uses:
             self._refused.clear()  # there may be room now
-        self._refused = {key: one for key, one in self._refused.items() if now - one.at < REFUSED_SECONDS}
-        self._tries = {key: tries for key, tries in self._tries.items() if now - tries.at < FORGIVEN}
+        self._refused = _recent(self._refused, state, now - REFUSED_SECONDS)
+        self._tries = _recent(self._tries, state, now - FORGIVEN)
         return Outlook(
             state, now, seen, since=self._since(state), left=self._connections(state), tries=dict(self._tries),
             condemned=frozenset(self._condemned), lost=lost, frozen=self._frozen(state), refused=dict(self._refused),
@@ -296,6 +296,11 @@ class Decider:
 
 
 _TOLD = ("healthy", "seconds", "failures", "deaths", "reason", "told")
+
+
+def _recent(tries: Mapping[str, Tries], state: Snapshot, since: float) -> dict[str, Tries]:
+    """Those that still count. A later network of the same name inherits none."""
+    return {key: one for key, one in tries.items() if one.at > since and key.rpartition("/")[0] in state.networks}
 
 
 def _revision(goal: StartGoal | TaskGoal) -> str:

@@ -100,6 +100,8 @@ class ResizeGoal(NetworkGoal):
             leaving = list(filter(builder.reachable, mine))
             builder.drain(leaving, yields=True)
             retire(builder, leaving)
+        if (served := len(builder.now.admitted(key))) < count:
+            builder.notes.append(f"{key} has {served} of {count} nodes then; odysseyctl explain {key} tells why")
         builder.afterwards += sequels(builder.now, network)
         return map(network_document, {*builder.counts, *builder.users(builder.counts)})
 

@@ -49,6 +49,7 @@ class ApplyGoal(Goal):
         builder.counts = {
             one.key: self.counts.get(name, present(one, builder.now)) for name, one in wanted.networks.items()
         }
+        builder.counts |= _woken(builder, wanted)
         locks = {ALL_PLATFORMS, platform_document(wanted.name), *map(network_document, keys_of(wanted))}
         # What nodes have that are to be replaced stays until they are: the orchestrator closes it afterwards.
         rolling = replaced(builder.now, wanted)
@@ -137,6 +138,13 @@ class RemovePlatformGoal(Goal):
 
     def undone(self, before: Snapshot) -> Goal:
         return _restored(self.platform, before)
+
+
+def _woken(builder: Builder, platform: Platform) -> dict[str, int]:
+    """One node for each network that sleeps on a volume, where new volumes are allowed: no first packet allows that."""
+    states = (builder.now.networks.get(one.key) for one in platform.networks.values() if one.wakes)
+    asleep = (one.key for one in states if one is not None and one.returning and not builder.counts[one.key])
+    return {key: 1 for key in asleep if builder.options.new_volumes and builder.now.hold(key) is None}
 
 
 def _unconcerned(builder: Builder, before: Platform | None, wanted: Platform) -> set[str]:

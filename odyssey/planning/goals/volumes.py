@@ -57,7 +57,9 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
         elif snapshot.volumes_of(host) is None and host in hosts:
             yield fault(PATH, f"{host}/{name}", f"the agent of {host} to be connected, because it removes the volume")
         elif is_awaited(snapshot, host, volume) and host in hosts:
-            expected = f"a volume that no node uses: {volume.node} waits to come back to it; scale it away first"
+            network = snapshot.network(volume.network or "")
+            way = "remove its network, or its thresholds," if network is not None and network.wakes else "scale it away"
+            expected = f"a volume that no node uses: {volume.node} waits to come back to it; {way} first"
             yield fault(PATH, f"{host}/{name}", expected)
 
 

@@ -9,6 +9,7 @@ import pytest
 
 import schemas
 from odyssey.planning.goals import CountGoal, EnsureAbsent, ScaleGoal, StartGoal, plan
+from odyssey.planning.steps import PlanOptions
 from tests.unit.deciding.test_scaling import APP, CPU, DB, changed, scaling
 from tests.unit.planning.wishes import apply_platform, remove_platform, scale_network
 from tests.unit.planning.worlds import Json, World, inventory, network, refusal, running, snapshot, titles
@@ -151,3 +152,11 @@ def test_a_new_revision_has_to_prove_itself_while_no_node_runs() -> None:
     world = running(scaling(CPU, min=0))
     world.wish(apply_platform(changed(scaling(CPU, min=0), environment={"A": "b"})))
     assert not world.state.nodes_of(APP) and world.state.rollout(APP).moving
+
+
+def test_an_apply_that_allows_new_volumes_wakes_and_one_without_thresholds_frees_the_volume() -> None:
+    document = changed(scaling(CPU, min=0), volumes={"/data": {}})
+    assert titles(asleep().wish(apply_platform(document), PlanOptions(new_volumes=True)).steps) == ["start shop-app-2"]
+    del document["networks"]["app"]["thresholds"]
+    (world := asleep()).wish(apply_platform(document))
+    assert not world.state.networks[APP].returning
