@@ -182,7 +182,7 @@ async def test_publish_and_subscribe_at_the_shell(desk: Desk) -> None:
     assert (await desk.json("bus", "publish", "meter.load", "{}"))["index"] > index
     for wrong in ("{", "[1]", '"x"'):
         await desk.run("bus", "publish", "meter.load", wrong, code=2)
-    assert "words with dots" in (await desk.run("bus", "publish", "scaling.shop/app", code=3))[1]
+    assert "$.topic: found" in (await desk.run("bus", "publish", "scaling.shop/app", code=3))[1]
     _, err = await desk.run("bus", "publish", "tx.decided", "{}", code=3)
     assert "may not publish" in err
 

@@ -89,9 +89,9 @@ def publish(app: App, topic: str, data: str) -> None:
 
     Prints its index once it is stored. After a lost connection it is published again, so it may be there twice.
     """
+    document = _document(app, sys.stdin.buffer.read() if data == "-" else data)
     if faults := schemas.validate("event#/properties/topic", topic):
         raise Failure(f"$.topic: found {topic[:60]!r}, expected {faults[0].expected}", Exit.REFUSED)
-    document = _document(app, sys.stdin.buffer.read() if data == "-" else data)
     with app.session() as session:
         index = session.repeating(lambda client: client.publish(topic, document))
     app.out.answer({"index": index})
