@@ -31,6 +31,8 @@ HELD_FRAMES = 64
 HELD_SECONDS = 10.0
 #: Between two events for a network that stays without members.
 REPEAT_SECONDS = 1.0
+#: For the caches of the switches to follow their tables, which no barrier waits for: they may still drop the answer.
+CACHE_SECONDS = 0.02
 
 #: Source and target address in an untagged frame (RFC 791, 3.1; RFC 8200, 3).
 _ADDRESSES = {ETH_IPV4: (slice(26, 30), slice(30, 34)), ETH_IPV6: (slice(22, 38), slice(38, 54))}
@@ -89,6 +91,7 @@ class Waker:
                 waiting.news.clear()
                 try:
                     if packets := self._take_due(waiting):
+                        await asyncio.sleep(CACHE_SECONDS)
                         await channel.send_packets(packets, inward=True)
                 except ChannelError as error:
                     _log.info("%s: first packets are lost, their clients will send them again: %s", name, error)

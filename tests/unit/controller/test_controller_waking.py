@@ -42,15 +42,18 @@ class Rig:
     async def receive(self, frame: bytes = FRAME, port: int = EDGE) -> None:
         self.switch.listeners[ETH_IPV4](port, frame)
         await asyncio.sleep(0)
+        await asyncio.sleep(0)
 
     async def apply(self, new: Intent) -> None:
         self.decided = new
         self.waker.applied(new)
         await asyncio.sleep(0)
+        await asyncio.sleep(0)
 
 
 @pytest.fixture
-async def rig() -> AsyncIterator[Rig]:
+async def rig(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Rig]:
+    monkeypatch.setattr("controller.switches.waking.CACHE_SECONDS", 0)
     made = Rig()
     serving = asyncio.create_task(made.waker.serve("sw1", made.switch))
     await asyncio.sleep(0)
