@@ -107,7 +107,7 @@ async def test_an_admission_that_hangs_is_explained_before_its_deadline(orchestr
     async def limit() -> Any:
         return (await explained(orchestra))["limit"]
 
-    assert "one of controller, h" in await until(limit)
+    assert "controller or a switch" in await until(limit)
     gate.set()
     await explained(orchestra, admitted=2, limit=None)
 
