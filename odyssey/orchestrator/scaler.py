@@ -133,7 +133,7 @@ class Scaler:
             for record in self._view.unfinished():
                 if record.state != "aborted" and network_document(key) in record.objects:
                     names = self._hub.awaited(record.id)
-                    who = ", ".join(f"{name} or a switch" if is_controller(name) else name for name in names)
+                    who = " or ".join(f"{name} or a switch" if is_controller(name) else name for name in names)
                     return f"it waits for {who or 'the store'} (odysseyctl tx show {record.id}; odysseyctl status)"
         return ""
 
