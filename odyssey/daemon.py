@@ -49,7 +49,7 @@ from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.eventlog import StoreEventLog
 from odyssey.state.retention import Retention
 from odyssey.state.sqlite import SqliteStore
-from odyssey.state.store import LeaseHeldError, Store, StoreError, StoreUnusableError
+from odyssey.state.store import Holder, LeaseHeldError, Store, StoreError, StoreUnusableError
 from odyssey.state.tokens import TokenStore
 from odyssey.state.view import StateView
 from rdmp import daemon
@@ -94,7 +94,7 @@ async def running(config: Config) -> AsyncIterator[Hub]:
         store = SqliteStore(config.state_dir)
         await store.open()
         stack.push_async_callback(store.close)
-        epoch = await store.acquire(config.name)
+        epoch = await store.acquire(Holder(config.name))
         state = await _State.load(store)
         authority = CertificateAuthority.load(config.ca_dir) if config.ca_dir else None
         tokens = JoinTokens(TokenStore(store), config.cluster, authority.fingerprint) if authority else None

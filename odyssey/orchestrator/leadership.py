@@ -66,7 +66,7 @@ class Leadership:
         self._expected = Expected(view)
         self._leader: Leader | None = None
         self._revision = 0
-        self._incarnation = store.incarnation  # under which a leader was first appointed
+        self._incarnation = store.meta.incarnation  # under which a leader was first appointed
         self._standings: dict[str, Standing] = {}
         self._judged: dict[str, tuple[Any, bool]] = {}
         self._beginning: dict[int, TxRecord] = {}  # expanded, and perhaps not yet in the view
@@ -258,7 +258,7 @@ class Leadership:
 
     def _may_be_undone(self, name: str, difference: Difference) -> Difference:
         """After the store was restored from a backup nothing is deleted that it does not know: it may be in use."""
-        if difference.extra and self._store.incarnation != self._incarnation:
+        if difference.extra and self._store.meta.incarnation != self._incarnation:
             _log.warning("%s holds %d documents that the restored store does not know", name, len(difference.extra))
             return replace(difference, extra=frozenset())
         return difference

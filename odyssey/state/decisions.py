@@ -52,7 +52,7 @@ class StoreDecisionLog(DecisionLog):
 
     async def load(self) -> None:
         """Read everything, and fold what a crash kept from being folded."""
-        self._view.incarnation = self._store.incarnation
+        self._view.incarnation = self._store.meta.incarnation
         self._view.apply(0, {item.key.removeprefix(STATE): item.value for item in await self._store.list(STATE)})
         for document in await self._store.list(HEURISTIC):
             tx = document.key.removeprefix(HEURISTIC)

@@ -3,36 +3,48 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import fcntl
 import json
 import os
 import sqlite3
 import uuid
 from collections.abc import Callable, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import TypeVar
 
+from odyssey.state.chain import Account, AuditHead, AuditRow
 from odyssey.state.store import (
+    SCHEMA_VERSION,
     Conflict,
+    Contents,
     Document,
+    Holder,
     LeaseHeldError,
+    Meta,
     Set,
+    Standing,
+    Step,
     Store,
     StoreError,
     StoreUnusableError,
     Written,
+    check_schema,
+    encode,
 )
 from rdmp.events import Event, NewEvent
 from rdmp.groupcommit import GroupCommit, damage
 
 T = TypeVar("T")
-SCHEMA_VERSION = 1
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS document (
     key TEXT PRIMARY KEY, revision INTEGER NOT NULL, value TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS event (
     idx INTEGER PRIMARY KEY AUTOINCREMENT, time TEXT NOT NULL, topic TEXT NOT NULL, data TEXT NOT NULL, publisher TEXT);
+CREATE TABLE IF NOT EXISTS audit (n INTEGER PRIMARY KEY, record TEXT NOT NULL);
 CREATE INDEX IF NOT EXISTS scaling_event ON event (idx) WHERE topic GLOB 'scaling.*';
 """
 _COMPACT = """
@@ -44,7 +56,6 @@ DELETE FROM event WHERE idx IN (
 """
 _FORWARDS = "SELECT idx, time, topic, data, publisher FROM event WHERE idx > ? ORDER BY idx LIMIT ?"
 _BACKWARDS = "SELECT idx, time, topic, data, publisher FROM event WHERE idx < ? ORDER BY idx DESC LIMIT ?"
-_encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
 
 
 class SqliteStore(Store):
@@ -54,7 +65,8 @@ class SqliteStore(Store):
         self._directory = directory
         self._path = directory / "odyssey.db"
         self._database = GroupCommit(self._path, _SCHEMA)
-        self._incarnation = ""
+        self._meta = Meta(SCHEMA_VERSION, "", 0)
+        self._leader: Holder | None = None
         self._lock: int | None = None
 
     async def open(self) -> None:
@@ -63,7 +75,8 @@ class SqliteStore(Store):
             await self._database.open()
         except (sqlite3.Error, OSError) as error:
             raise self._failed(error) from error
-        self._incarnation = await self._run(_prepare)
+        self._meta = await self._run(_prepare)
+        check_schema(self._meta.schema)
 
     async def _run(self, work: Callable[[sqlite3.Connection], T], *, durable: bool = True) -> T:
         """Do `work` in the database. Raises StoreError, besides what `work` raises."""
@@ -87,8 +100,12 @@ class SqliteStore(Store):
             self._lock = None
 
     @property
-    def incarnation(self) -> str:
-        return self._incarnation
+    def meta(self) -> Meta:
+        return self._meta
+
+    @property
+    def standing(self) -> Standing:
+        return Standing("sqlite", self._leader)
 
     @property
     def syncs(self) -> int:
@@ -101,10 +118,10 @@ class SqliteStore(Store):
     async def list(self, prefix: str) -> Sequence[Document]:
         return await self._run(lambda connection: _list(connection, prefix), durable=False)
 
-    async def commit(
-        self, guard: Set | None, then: Sequence[Set | NewEvent] = (), *, durable: bool = True
-    ) -> Written:
-        return await self._run(lambda connection: _commit(connection, guard, then), durable=durable)
+    async def commit(self, guard: Set | None, then: Sequence[Step] = (), *, durable: bool = True) -> Written:
+        written = await self._run(lambda connection: _commit(connection, guard, then), durable=durable)
+        self._meta = next((step for step in reversed(then) if isinstance(step, Meta)), self._meta)
+        return written
 
     async def read(self, after: int, limit: int) -> Sequence[Event]:
         return await self._run(lambda connection: _read(connection, _FORWARDS, after, limit), durable=False)
@@ -121,7 +138,28 @@ class SqliteStore(Store):
     async def trim(self, kept: int, before: str, *, limit: int = 5000) -> int:
         return await self._run(lambda connection: _trim(connection, kept, before, limit), durable=False)
 
-    async def acquire(self, holder: str) -> int:
+    async def audit_head(self) -> AuditHead:
+        return await self._run(_audit_head, durable=False)
+
+    async def audit(self, after: int, limit: int) -> Sequence[AuditRow]:
+        query = "SELECT n, CAST(record AS BLOB) FROM audit WHERE n > ? ORDER BY n LIMIT ?"
+        rows = await self._run(lambda connection: connection.execute(query, (after, limit)).fetchall(), durable=False)
+        return [AuditRow(n, record.decode(errors="replace")) for n, record in rows]
+
+    async def forget_audit(self, last: int) -> None:
+        await self._run(lambda connection: connection.execute("DELETE FROM audit WHERE n <= ?", (last,)).rowcount)
+
+    async def contents(self) -> Contents:
+        try:
+            return await asyncio.to_thread(_contents, self._path)
+        except (sqlite3.Error, json.JSONDecodeError) as error:
+            raise self._failed(error) from error
+
+    async def replace(self, contents: Contents, audit: Sequence[AuditRow]) -> None:
+        await self._run(lambda connection: _replace(connection, contents, audit))
+        self._meta = contents.meta
+
+    async def acquire(self, holder: Holder) -> int:
         path = self._directory / "lease.lock"
         self._lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
@@ -130,31 +168,63 @@ class SqliteStore(Store):
             raise LeaseHeldError(
                 f"{path}: another odysseyd leads on this store; stop it first, or give this one another state_dir"
             ) from error
-        return await self._run(lambda connection: _raise_epoch(connection, holder))
+        self._meta, self._leader = await self._run(_raise_epoch), holder
+        return self._meta.epoch
 
 
-def _prepare(connection: sqlite3.Connection) -> str:
+def _prepare(connection: sqlite3.Connection) -> Meta:
     if "publisher" not in (row[1] for row in connection.execute("PRAGMA table_info(event)")):
         # A store of the version before; that version can still use it, for the column may be left out.
         connection.execute("ALTER TABLE event ADD COLUMN publisher TEXT")
+    first = Meta(SCHEMA_VERSION, uuid.uuid4().hex, 0)
+    connection.executemany("INSERT OR IGNORE INTO meta VALUES (?, ?)", asdict(first).items())
+    return _meta(connection)
+
+
+def _meta(connection: sqlite3.Connection) -> Meta:
     found = dict(connection.execute("SELECT name, value FROM meta"))
-    if "schema" not in found:
-        found = {"schema": str(SCHEMA_VERSION), "incarnation": uuid.uuid4().hex, "epoch": "0"}
-        connection.executemany("INSERT INTO meta VALUES (?, ?)", list(found.items()))
-    if int(found["schema"]) > SCHEMA_VERSION:
-        raise StoreUnusableError(
-            f"the store has schema version {found['schema']}, this odysseyd knows {SCHEMA_VERSION}; "
-            "start a newer odysseyd, or restore the backup made before the upgrade"
-        )
-    return str(found["incarnation"])
+    return Meta(int(found["schema"]), found["incarnation"], int(found["epoch"]))
 
 
-def _raise_epoch(connection: sqlite3.Connection, holder: str) -> int:
-    (text,) = connection.execute("SELECT value FROM meta WHERE name = 'epoch'").fetchone()
-    epoch = int(text) + 1
-    connection.execute("UPDATE meta SET value = ? WHERE name = 'epoch'", (str(epoch),))
-    connection.execute("INSERT OR REPLACE INTO meta VALUES ('leader', ?)", (holder,))
-    return epoch
+def _note(connection: sqlite3.Connection, **values: object) -> None:
+    connection.executemany("INSERT OR REPLACE INTO meta VALUES (?, ?)", values.items())
+
+
+def _raise_epoch(connection: sqlite3.Connection) -> Meta:
+    _note(connection, epoch=_meta(connection).epoch + 1)
+    return _meta(connection)
+
+
+def _audit_head(connection: sqlite3.Connection) -> AuditHead:
+    row = connection.execute("SELECT value FROM meta WHERE name = 'audit'").fetchone()
+    return AuditHead(*json.loads(row[0])) if row else AuditHead()
+
+
+def _account(connection: sqlite3.Connection, step: Account) -> None:
+    head, row = _audit_head(connection).link(step.fields)
+    # A row that somebody has put beyond the head must not stop every commit.
+    connection.execute("INSERT OR REPLACE INTO audit VALUES (?, ?)", row)
+    _note(connection, audit=encode(head))
+
+
+def _contents(path: Path) -> Contents:
+    """Read on a connection of its own, so that no commit waits for it."""
+    with contextlib.closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True)) as connection:
+        connection.execute("BEGIN")
+        documents, events = _list(connection, ""), _read(connection, _FORWARDS, 0, -1)
+        return Contents(_meta(connection), documents, events, _last_event(connection), _audit_head(connection))
+
+
+def _replace(connection: sqlite3.Connection, contents: Contents, audit: Sequence[AuditRow]) -> None:
+    for table in ("document", "event", "audit", "sqlite_sequence"):
+        connection.execute(f"DELETE FROM {table}")
+    connection.execute("INSERT INTO sqlite_sequence VALUES ('event', ?)", (contents.last_event,))
+    documents = ((one.key, one.revision, encode(one.value)) for one in contents.documents)
+    connection.executemany("INSERT INTO document VALUES (?, ?, ?)", documents)
+    events = ((one.index, one.time, one.topic, encode(one.data), one.publisher) for one in contents.events)
+    connection.executemany("INSERT INTO event VALUES (?, ?, ?, ?, ?)", events)
+    connection.executemany("INSERT INTO audit VALUES (?, ?)", audit)
+    _note(connection, audit=encode(contents.audit_head), **asdict(contents.meta))
 
 
 def _get(connection: sqlite3.Connection, key: str) -> Document | None:
@@ -170,14 +240,19 @@ def _list(connection: sqlite3.Connection, prefix: str) -> list[Document]:
     return [Document(key, revision, json.loads(value)) for key, revision, value in rows]
 
 
-def _commit(connection: sqlite3.Connection, guard: Set | None, then: Sequence[Set | NewEvent]) -> Written:
+def _commit(connection: sqlite3.Connection, guard: Set | None, then: Sequence[Step]) -> Written:
     revision = _set(connection, guard) if guard is not None else 0
     events = []
     for step in then:
-        if isinstance(step, Set):
-            _set(connection, step)
-        else:
-            events.append(_append(connection, step))
+        match step:
+            case Set():
+                _set(connection, step)
+            case NewEvent():
+                events.append(_append(connection, step))
+            case Account():
+                _account(connection, step)
+            case Meta():
+                _note(connection, **asdict(step))
     return Written(revision, tuple(events))
 
 
@@ -191,7 +266,7 @@ def _set(connection: sqlite3.Connection, step: Set) -> int:
         return 0
     connection.execute(
         "INSERT INTO document VALUES (?, ?, ?) ON CONFLICT (key) DO UPDATE SET revision = ?2, value = ?3",
-        (step.key, revision + 1, _encode(step.value)),
+        (step.key, revision + 1, encode(step.value)),
     )
     return int(revision) + 1
 
@@ -199,7 +274,7 @@ def _set(connection: sqlite3.Connection, step: Set) -> int:
 def _append(connection: sqlite3.Connection, event: NewEvent) -> int:
     cursor = connection.execute(
         "INSERT INTO event (time, topic, data, publisher) VALUES (?, ?, ?, ?)",
-        (event.time, event.topic, _encode(event.data), event.publisher),
+        (event.time, event.topic, encode(event.data), event.publisher),
     )
     return int(cursor.lastrowid or 0)
 

@@ -1,19 +1,28 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""The abstract store: documents with revisions, compare-and-set, an append-only event log, a leader lease.
+"""The abstract store: documents with revisions, an event log, the audit log, and who leads.
 
-What every implementation must give is deliberately little, so that PostgreSQL and MongoDB can follow: one document is
-compared and set atomically, and a set that was acknowledged as durable survives the machine. Everything above it
-(decision log, folded state, outbox) is built so that it can be repeated after a crash.
+A commit is atomic, and one that was acknowledged as durable survives the machine. `tests/unit/state/test_store.py`
+holds every implementation to this.
 """
 
 from __future__ import annotations
 
+import asyncio
+import json
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from odyssey.state.chain import Account, AuditHead, AuditRow
 from rdmp.events import Event, NewEvent
+
+SCHEMA_VERSION = 1
+RESTORED = "restored"
+"""Key of the document that stands while the store may know less than the members do."""
+EPOCH_LEAP = 1024
+"""What a restore adds to the epoch, to get above those that members have seen since the backup."""
+encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
 
 
 class StoreError(Exception):
@@ -26,6 +35,14 @@ class StoreUnusableError(StoreError):
 
 class LeaseHeldError(StoreError):
     """Another orchestrator leads on this store."""
+
+
+class FencedError(StoreError):
+    """Another orchestrator has taken over. Of commits that waited, only the new leader knows whether they stand."""
+
+
+class LostError(FencedError):
+    """The database lacks commits that it acknowledged, and they cannot be written again. It is now `RESTORED`."""
 
 
 class Conflict(StoreError):
@@ -62,6 +79,68 @@ class Set:
 
 
 @dataclass(frozen=True, slots=True)
+class Meta:
+    """Which history a store holds. As a step of a commit it is set: by a migration, or by a restore.
+
+    `schema` is the version of the documents. A store that is restored gets a new `incarnation`.
+    """
+
+    schema: int
+    incarnation: str
+    epoch: int
+
+
+Step = Set | NewEvent | Account | Meta
+
+
+@dataclass(frozen=True, slots=True)
+class Holder:
+    """An orchestrator that leads or wants to. One that finds itself as the leader takes over at once.
+
+    `address` is `HOST:PORT` for clients, if it has one. `instance` tells apart two that were configured alike.
+    """
+
+    name: str
+    address: str = ""
+    instance: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Outage:
+    """Since when (seconds since 1970) the database takes no writes or does not answer, and why, in its own words."""
+
+    since: float
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """How a store is, as far as this process knows.
+
+    `kind` is sqlite, postgresql or mongodb; `commit` the number of the newest entry of a shared log. `went_back` tells
+    of the last time that the database lacked entries which were seen here. `torn`: a `replace` has not ended.
+    """
+
+    kind: str
+    leader: Holder | None
+    commit: int | None = None
+    outage: Outage | None = None
+    went_back: str | None = None
+    torn: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """All of a store but the rows of its audit log. Documents are ordered by key, events by index."""
+
+    meta: Meta
+    documents: Sequence[Document]
+    events: Sequence[Event]
+    last_event: int
+    audit_head: AuditHead
+
+
+@dataclass(frozen=True, slots=True)
 class Written:
     """What a commit wrote: the revision of the guard's document (0 where there is none) and the indexes of events."""
 
@@ -74,7 +153,7 @@ class Store(ABC):
 
     @abstractmethod
     async def open(self) -> None:
-        """Open or create the store and bring its schema version up to date. Raises StoreError."""
+        """Open or create the store. Raises StoreError; unless it is a StoreUnusableError, this may be called again."""
 
     @abstractmethod
     async def close(self) -> None:
@@ -82,8 +161,13 @@ class Store(ABC):
 
     @property
     @abstractmethod
-    def incarnation(self) -> str:
-        """Identity of this history of the store; a store restored from a backup gets a new one."""
+    def meta(self) -> Meta:
+        """Schema version, incarnation and epoch."""
+
+    @property
+    @abstractmethod
+    def standing(self) -> Standing:
+        """Who leads, and whether the database serves."""
 
     @abstractmethod
     async def get(self, key: str) -> Document | None:
@@ -94,13 +178,11 @@ class Store(ABC):
         """All documents whose key starts with `prefix`, ordered by key."""
 
     @abstractmethod
-    async def commit(
-        self, guard: Set | None, then: Sequence[Set | NewEvent] = (), *, durable: bool = True
-    ) -> Written:
+    async def commit(self, guard: Set | None, then: Sequence[Step] = (), *, durable: bool = True) -> Written:
         """Apply `guard` and, if it holds, `then`; nothing of it if the guard raises Conflict.
 
-        A store that can makes all of it one atomic step. One that cannot sets the guard first: it is the decision,
-        and the rest is made up for by the fold at the next start, so `then` must be derivable from the guard's value.
+        It waits while the database is away, and is written also if the caller is cancelled meanwhile. Any StoreError
+        but FencedError means that nothing was written.
         `durable` False may be lost at a power cut (never torn, never reordered before an earlier durable write),
         until a later write is durable: a store has one write-ahead log.
         """
@@ -132,5 +214,48 @@ class Store(ABC):
         """
 
     @abstractmethod
-    async def acquire(self, holder: str) -> int:
-        """Become the leader; returns the epoch, higher than that of every leader before. Raises LeaseHeldError."""
+    async def audit_head(self) -> AuditHead:
+        """The newest audit record that was written, whatever has been done to the table since."""
+
+    @abstractmethod
+    async def audit(self, after: int, limit: int) -> Sequence[AuditRow]:
+        """Audit records with a number above `after`, in order, as they stand in the database. Raises StoreError."""
+
+    @abstractmethod
+    async def forget_audit(self, last: int) -> None:
+        """Delete the audit records up to number `last`. Raises StoreError."""
+
+    @abstractmethod
+    async def contents(self) -> Contents:
+        """Everything as it was at one moment; also of a standby, of a store that is away, and after `failed`."""
+
+    @abstractmethod
+    async def replace(self, contents: Contents, audit: Sequence[AuditRow]) -> None:
+        """Hold this and nothing else; for a leader that does nothing else meanwhile.
+
+        One that is broken off leaves what was there, or a store that is `Standing.torn`.
+        """
+
+    @abstractmethod
+    async def acquire(self, holder: Holder) -> int:
+        """Become the leader now; returns the epoch, higher than that of every leader before. Raises LeaseHeldError."""
+
+    async def follow(self, holder: Holder) -> int:
+        """Be a standby, whose reads stay up to date, until it is time to lead; then as `acquire`. May be cancelled.
+
+        A store that only one orchestrator can use does not wait.
+        """
+        return await self.acquire(holder)
+
+    async def failed(self) -> StoreError:
+        """Wait until this leader can never write again, and return why: FencedError or LostError."""
+        return await asyncio.Future[StoreError]()
+
+
+def check_schema(found: int) -> None:
+    """Raise StoreUnusableError if documents of this schema version are newer than this program."""
+    if found > SCHEMA_VERSION:
+        raise StoreUnusableError(
+            f"the store has schema version {found}, this odysseyd knows {SCHEMA_VERSION}; "
+            "start a newer odysseyd, or import the backup made before the upgrade"
+        )

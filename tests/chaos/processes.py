@@ -22,6 +22,7 @@ from typing import Any
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.eventlog import StoreEventLog
 from odyssey.state.sqlite import SqliteStore
+from odyssey.state.store import Holder
 from odyssey.state.view import StateView
 from rdmp.client import Client
 from rdmp.endpoints import Endpoint
@@ -77,12 +78,12 @@ async def hub(folder: Path, name: str) -> None:
     files = _files(folder, "orchestrator", name)
     store = SqliteStore(folder / "disk")
     await store.open()
-    epoch = await store.acquire(name)
+    epoch = await store.acquire(Holder(name))
     view = StateView()
     log = StoreDecisionLog(store, view, kept=KEPT)
     await log.load()
     handler = Transactions(log)
-    handler.hub = Hub(files.identity(), log, StoreEventLog(store), handler, epoch, store.incarnation, LIMITS)
+    handler.hub = Hub(files.identity(), log, StoreEventLog(store), handler, epoch, store.meta.incarnation, LIMITS)
     await handler.hub.recover()
     await handler.hub.serve_tls(ADDRESS, PORT, files.server_context())
     await _terminated()

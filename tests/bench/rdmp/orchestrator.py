@@ -14,6 +14,7 @@ from typing import Any
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.eventlog import StoreEventLog
 from odyssey.state.sqlite import SqliteStore
+from odyssey.state.store import Holder
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
 from rdmp.limits import Limits
@@ -127,12 +128,12 @@ async def main(settings: dict[str, Any]) -> None:
     logging.basicConfig(level=logging.ERROR)
     store = SqliteStore(Path(settings["folder"]))
     await store.open()
-    epoch = await store.acquire("bench")
+    epoch = await store.acquire(Holder("bench"))
     log = StoreDecisionLog(store, StateView())
     await log.load()
     files = TlsFiles(*(Path(name) for name in settings["tls"]))
     limits = Limits(**settings["limits"])
-    hub = Hub(files.identity(), log, StoreEventLog(store), Echo(), epoch, store.incarnation, limits)
+    hub = Hub(files.identity(), log, StoreEventLog(store), Echo(), epoch, store.meta.incarnation, limits)
     await hub.recover()
     port = await hub.serve_tls(settings["host"], settings["port"], files.server_context())
     it = Orchestrator(hub, store)

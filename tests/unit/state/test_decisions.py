@@ -12,9 +12,8 @@ import pytest
 
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.sqlite import SqliteStore
-from odyssey.state.store import Set, Written
+from odyssey.state.store import Set, Step, Written
 from odyssey.state.view import StateView
-from rdmp.events import NewEvent
 from rdmp.records import TxProgress, TxRecord
 
 
@@ -23,7 +22,7 @@ class GuardOnlyStore(SqliteStore):
 
     dead = False
 
-    async def commit(self, guard: Set | None, then: Sequence[Set | NewEvent] = (), *, durable: bool = True) -> Written:
+    async def commit(self, guard: Set | None, then: Sequence[Step] = (), *, durable: bool = True) -> Written:
         if guard is not None and then and self.dead:
             await super().commit(guard, (), durable=durable)
             raise OSError("power cut")

@@ -15,7 +15,7 @@ from odyssey.state import retention
 from odyssey.state.eventlog import StoreEventLog
 from odyssey.state.retention import Retention
 from odyssey.state.sqlite import SqliteStore
-from odyssey.state.store import Conflict, LeaseHeldError, Set, Store, StoreError, StoreUnusableError
+from odyssey.state.store import Conflict, Holder, LeaseHeldError, Set, Store, StoreError, StoreUnusableError
 from rdmp.events import EventBus, NewEvent
 from rdmp.limits import Limits
 
@@ -50,7 +50,7 @@ async def test_a_full_disk_is_told_with_the_file(tmp_path: Path, monkeypatch: py
     with monkeypatch.context() as patched, pytest.raises(StoreError, match=r"odyssey\.db: cannot be used") as caught:
         patched.setattr(f"odyssey.state.sqlite.{work}", full)
         await store.commit(Set("a", {"x": 1}))
-        await store.acquire("one")
+        await store.acquire(Holder("one"))
         await store.trim(1, "now")
         await store.list("")
     assert not isinstance(caught.value, StoreUnusableError), "there may be room later"
@@ -141,8 +141,8 @@ async def test_the_epoch_rises_with_every_lease_and_the_incarnation_stays(tmp_pa
     for _ in range(3):
         store = SqliteStore(tmp_path)
         await store.open()
-        epochs.append(await store.acquire("one"))
-        incarnations.add(store.incarnation)
+        epochs.append(await store.acquire(Holder("one")))
+        incarnations.add(store.meta.incarnation)
         await store.close()
     assert epochs == [1, 2, 3]
     assert len(incarnations) == 1
@@ -152,9 +152,9 @@ async def test_a_second_leader_on_one_store_is_refused(tmp_path: Path) -> None:
     first, second = SqliteStore(tmp_path), SqliteStore(tmp_path)
     await first.open()
     await second.open()
-    await first.acquire("one")
+    await first.acquire(Holder("one"))
     with pytest.raises(LeaseHeldError, match="another odysseyd leads"):
-        await second.acquire("two")
+        await second.acquire(Holder("two"))
     await first.close()
     await second.close()
 
