@@ -109,7 +109,7 @@ class MetricsServer(Collector):
         ``posts`` take what is posted, by path.
         """
         self._ask = ask
-        self._posts = posts or {}
+        self._posts = {} if posts is None else posts
         self._cluster = cluster
         self._context = context
         self._server: _Server | None = None

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +14,7 @@ import schemas
 from odyssey.api.bus import Bus
 from odyssey.api.cabling import Cabling
 from odyssey.api.method import Answer, Asked, answers
+from odyssey.model.alarm import Alarm
 from odyssey.model.alarms import WAIT_SECONDS, alarms_of, alarms_of_platform
 from odyssey.model.naming import CONTROLLER, NETCONF
 from odyssey.model.sight import Sight, Silence, Told
@@ -54,6 +55,8 @@ class Alarms:
         self._controllers = controllers
         self._decider = decider
         self._scaler = scaler
+        self.sources: list[Callable[[], Iterable[Alarm]]] = []
+        """Each tells from memory what is wrong with odysseyd itself."""
 
     @answers("alarm.list", "platform")
     async def list(self, asked: Asked) -> Answer:
@@ -63,7 +66,8 @@ class Alarms:
     async def now(self, platform: str | None = None) -> Answer:
         """The same for others in this process."""
         sight = await self._look()
-        found = alarms_of(sight) if platform is None else alarms_of_platform(sight, platform)
+        own = [alarm for source in self.sources for alarm in source()]
+        found = alarms_of(sight, own) if platform is None else alarms_of_platform(sight, platform)
         return {"alarms": [alarm.to_json() for alarm in found]}
 
     async def _vitals(self, names: Collection[str]) -> dict[str, Told]:

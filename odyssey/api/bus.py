@@ -85,7 +85,7 @@ class Bus:
         """One transaction with everything that it decided."""
         return self._entry(asked.params).document()
 
-    @answers("tx.abort")
+    @answers("tx.abort", effect="changes")
     async def abort(self, asked: Asked) -> Answer:
         """Abort a transaction that is not decided yet."""
         tx = self._entry(asked.params).record.id
@@ -101,7 +101,7 @@ class Bus:
             raise RpcError("refused", f"transaction {tx} is decided: it is committed, and a decision is final")
         return self._view.entries[tx].summary()
 
-    @answers("tx.resolve")
+    @answers("tx.resolve", effect="changes")
     async def resolve(self, asked: Asked) -> Answer:
         """The last resort: wait no longer for participants that never answer what was decided."""
         entry = self._entry(asked.params)

@@ -81,7 +81,7 @@ class Deciding:
             raise RpcError("not_found", f"there is no network {key} (odysseyctl network ls){meant}")
         return {**self._standing(state, key), "revisions": _revisions(state, key)}
 
-    @answers("deciding.resume")
+    @answers("deciding.resume", effect="changes")
     async def resume(self, _: Asked) -> Answer:
         """Try again what failed too often, and move what was frozen."""
         self._decider.resume()

@@ -8,7 +8,7 @@ import functools
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
-from odyssey.api.method import Answer, Asked, Method, Params, Progress, Rpc
+from odyssey.api.method import Answer, Asked, Effect, Method, Params, Progress, Rpc
 from odyssey.model.naming import CONTROLLER, NETCONF
 from odyssey.orchestrator.questions import Questions
 from odyssey.planning.participants import PARTICIPANTS
@@ -34,6 +34,7 @@ class Forwarded:
     participant: str
     method: str
     seconds: float | None = READ_SECONDS
+    effect: Effect = "reads"
 
 
 FORWARDED: Mapping[str, Forwarded] = {
@@ -43,11 +44,11 @@ FORWARDED: Mapping[str, Forwarded] = {
     "fabric.counters": Forwarded(CONTROLLER, "counters"),
     "switch.flows": Forwarded(CONTROLLER, "flows", None),
     "switch.ports": Forwarded(CONTROLLER, "switch_ports"),
-    "switch.probe": Forwarded(CONTROLLER, "probe", PROBE_SECONDS),
+    "switch.probe": Forwarded(CONTROLLER, "probe", PROBE_SECONDS, "changes"),
     "netconf.diff": Forwarded(NETCONF, "diff", DEVICE_SECONDS),
     "netconf.backups": Forwarded(NETCONF, "backups", DEVICE_SECONDS),
-    "netconf.restore": Forwarded(NETCONF, "restore", CHANGE_SECONDS),
-    "netconf.mend": Forwarded(NETCONF, "mend", CHANGE_SECONDS),
+    "netconf.restore": Forwarded(NETCONF, "restore", CHANGE_SECONDS, "changes"),
+    "netconf.mend": Forwarded(NETCONF, "mend", CHANGE_SECONDS, "changes"),
 }
 
 
@@ -61,7 +62,7 @@ def forwarding(questions: Questions) -> dict[Rpc, Method]:
             asked.progress, lambda told: questions.ask(to.participant, to.method, asked.params, to.seconds, told)
         )
 
-    return {Rpc(name): functools.partial(forward, to) for name, to in FORWARDED.items()}
+    return {Rpc(name, effect=to.effect): functools.partial(forward, to) for name, to in FORWARDED.items()}
 
 
 async def watched(progress: Progress, asking: Callable[[Callable[[Params], None]], Awaitable[Answer]]) -> Answer:

@@ -14,6 +14,7 @@ from odyssey.api.publishing import misuse
 from odyssey.api.roles import AccessRole, Forbidden, Permission, authorise, permits
 from odyssey.api.scaling_events import PREFIX, ScalingEvents, check_topic
 from odyssey.orchestrator.engine import Engine
+from odyssey.orchestrator.halt import Halt
 from odyssey.security.tokens import DEFAULT_LIFETIME, JoinTokens, TokenRefused
 from odyssey.state.store import StoreError
 from odyssey.state.view import StateView
@@ -60,7 +61,7 @@ class Joining:
         self._tokens = tokens
         self._enrol = enrol
 
-    @answers("token.create")
+    @answers("token.create", effect="writes")
     async def create(self, asked: Asked) -> Answer:
         """A token for one `role` and `name`, good for `ttl` seconds."""
         if self._tokens is None:
@@ -102,7 +103,8 @@ class Api(RpcHandler):
     serves nobody before that.
     """
 
-    def __init__(self, view: StateView, roles: tuple[AccessRole, ...], scaling: ScalingEvents) -> None:
+    def __init__(self, view: StateView, roles: tuple[AccessRole, ...], scaling: ScalingEvents, halt: Halt) -> None:
+        self._halt = halt
         self._scaling = scaling
         self._view = view
         self._roles = roles
@@ -134,6 +136,10 @@ class Api(RpcHandler):
         rpc, answer = self._methods[method]
         if rpc.scope != "itself":
             authorise(peer, Permission(method, *self._concerned(rpc, params)), self._roles)
+        if rpc.effect == "changes":
+            self._halt.check()
+        elif rpc.effect == "writes":
+            self._halt.check_store()
         return await answer(Asked(peer, params, progress))
 
     async def stream(self, peer: Identity, method: str, params: Params, stream: Stream) -> Answer:

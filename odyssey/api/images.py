@@ -54,7 +54,7 @@ class Images:
         )
         return {host: answer for host, answer in answers.items() if answer is not None}
 
-    @answers("image.load")
+    @answers("image.load", effect="changes")
     async def load(self, asked: Asked) -> Answer:
         """Hand a part of what `docker save` wrote to one host, from where others get it when they need it.
 
@@ -62,7 +62,7 @@ class Images:
         """
         return await self._store.load(asked.params)
 
-    @answers("image.remove")
+    @answers("image.remove", effect="changes")
     async def remove(self, asked: Asked) -> Answer:
         """Remove the image with an id from one `host`, or from all. One that somebody needs stays where it is."""
         image, host = asked.params["image"], asked.params.get("host")
@@ -79,7 +79,7 @@ class Images:
             removed += [{"host": name, **gone} for gone in answer["removed"]]
         return {"removed": removed}
 
-    @answers("image.prune")
+    @answers("image.prune", effect="changes")
     async def prune(self, _: Asked) -> Answer:
         """Remove every image that Odyssey brought or ran, that no container uses, and that no revision names."""
         return {"removed": await self._store.tidy(everything=True)}

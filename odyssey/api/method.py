@@ -26,6 +26,7 @@ class Asked:
 Method = Callable[[Asked], Awaitable[Answer]]
 AnyMethod = TypeVar("AnyMethod", bound=Callable[[Any, Asked], Awaitable[Answer]])
 Scope = Literal["everything", "platform", "network", "node", "itself"]
+Effect = Literal["reads", "writes", "changes"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,17 +35,19 @@ class Rpc:
 
     `scope` is what confines the answer, so that whoever may see so much may ask: the parameter `platform`, that and
     `network`, the `node` that is asked about, or nothing. With `itself` the method looks after permissions.
+    One that `writes` is refused while the store is away, one that `changes` the cluster during any `Halt`.
     """
 
     name: str
     scope: Scope = "everything"
+    effect: Effect = "reads"
 
 
-def answers(name: str, scope: Scope = "everything") -> Callable[[AnyMethod], AnyMethod]:
+def answers(name: str, scope: Scope = "everything", *, effect: Effect = "reads") -> Callable[[AnyMethod], AnyMethod]:
     """Let a method answer the RPC `name`, whose parameters `schemas/odysseyd-methods.schema.json` has checked."""
 
     def register(method: AnyMethod) -> AnyMethod:
-        method.rpc = Rpc(name, scope)  # type: ignore[attr-defined]
+        method.rpc = Rpc(name, scope, effect)  # type: ignore[attr-defined]
         return method
 
     return register

@@ -38,7 +38,8 @@ class Queries:
         self._calls = calls
         self._questions = questions
         self._hub = hub
-        self._controllers = controllers
+        self.sections = [controllers]
+        """Each gives further fields of `status`, from memory."""
 
     @answers("status")
     async def status(self, asked: Asked) -> Answer:
@@ -47,7 +48,7 @@ class Queries:
         return {
             "cluster": self._cluster, "epoch": self._epoch, "incarnation": self._view.incarnation,
             "index": self._view.index, "peers": self._peers(), "transactions": self._view.counts(),
-            **self._controllers(), **wrong,
+            **{name: value for section in self.sections for name, value in section().items()}, **wrong,
         }  # fmt: skip
 
     @answers("peers.list")

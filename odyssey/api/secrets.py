@@ -73,7 +73,7 @@ class Secrets:
             "away": sorted(wanted - told.keys()), "networks": sorted(use.networks),
         }  # fmt: skip
 
-    @answers("secret.set", "itself")
+    @answers("secret.set", "itself", effect="changes")
     async def set(self, asked: Asked) -> Answer:
         """Have hosts keep a sealed value; then it is a service call as any other, which does not know the value."""
         call: Mapping[str, Any] = asked.params["call"]

@@ -45,13 +45,13 @@ WAIT_SECONDS = 30.0
 Source = Callable[[Sight], Iterable[Alarm]]
 
 
-def alarms_of(sight: Sight) -> tuple[Alarm, ...]:
-    """Everything that is wrong, worst first; what follows from something else is counted there."""
+def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
+    """Everything that is wrong, with odysseyd's `own`, worst first; what follows from another is counted there."""
     sources: tuple[Source, ...] = (
         _fenced, fabric_alarms.controllers, fabric_alarms.switches, _frozen, _hosts, _drains, _networks, _rollouts,
         _unkept, fabric_alarms.cables, fabric_alarms.ports, _transactions, _netconf, _certificates, _disks,
     )  # fmt: skip
-    found: list[Alarm] = []
+    found = list(own)
     explained: set[str] = set()
     for source in sources:  # causes before what follows from them
         for alarm in source(sight):

@@ -70,6 +70,11 @@ class CallBook:
         found = await self._store.get(PREFIX + call_id)
         return Call.parse(found) if found else None
 
+    async def repeated(self, request: Mapping[str, Any]) -> Call | None:
+        """The call that `request` repeats, or None. It writes nothing, so it answers while the store is away."""
+        found = await self.find(request["id"])
+        return found if found is not None and found.digest == digest(request) else None
+
     async def open(self, request: Mapping[str, Any], subject: str) -> Call:
         """Find or create the call that `request` names.
 

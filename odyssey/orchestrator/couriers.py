@@ -11,6 +11,7 @@ from typing import Any
 from odyssey.deciding.secrets import Bring, Forget, Held, errands
 from odyssey.model.holdings import secret_key
 from odyssey.model.sight import Silence
+from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
@@ -31,12 +32,12 @@ class Couriers:
         self._interval = interval
         self._running = asyncio.Semaphore(AT_ONCE)
 
-    async def run(self) -> None:
+    async def run(self, halt: Halt) -> None:
         """Loop until cancelled."""
         loop, seen, looked = asyncio.get_running_loop(), None, 0.0
         while True:
             now = self._view.index, self._questions.present()
-            if now != seen or loop.time() - looked >= LOOK_SECONDS:
+            if not halt.why() and (now != seen or loop.time() - looked >= LOOK_SECONDS):
                 try:
                     seen, looked = (now if await self.once() else None), loop.time()
                 except Exception:  # the loop must outlive whatever one round meets

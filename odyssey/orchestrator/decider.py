@@ -110,6 +110,8 @@ class Decider:
     async def once(self) -> None:
         """Look once, and begin what is wanted."""
         outlook = self._outlook = await self.look()
+        if self._engine.halt.why():
+            return
         found: Decisions = decide(outlook)
         self._held |= dict.fromkeys(found.held, outlook.now)
         busy = {key for key in outlook.state.networks if network_document(key) in outlook.state.reserved}

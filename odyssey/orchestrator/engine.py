@@ -22,6 +22,7 @@ from odyssey.model.naming import CONTROLLER, NETCONF, network_document, node_doc
 from odyssey.model.sight import IN_WORK
 from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.calls import Call, CallBook
+from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.steps import Outcome, StepRunner
@@ -54,8 +55,10 @@ class Engine:
     """Runs service calls, many at a time where they touch different networks."""
 
     def __init__(
-        self, view: StateView, calls: CallBook, questions: Questions, runner: StepRunner, limits: OrchestratorLimits
-    ) -> None:
+        self, view: StateView, calls: CallBook, questions: Questions, runner: StepRunner, limits: OrchestratorLimits,
+        halt: Halt,
+    ) -> None:  # fmt: skip
+        self.halt = halt
         self._view = view
         self._calls = calls
         self._questions = questions
@@ -85,10 +88,14 @@ class Engine:
         if request.get("options", {}).get("dryRun"):
             return await self._planned(Work(Call(request["id"], "", subject, request), wish, may_hear_of))
         await self._require_unused(request["id"])
-        call = await self._calls.open(request, subject)
+        if (call := await self._calls.repeated(request)) is None:
+            self.halt.check()
+            call = await self._calls.open(request, subject)
         over = call.state == "done" or (call.answer or {}).get("error", {}).get("code") == "superseded"
         if over and call.answer is not None:  # what others wanted since is not taken back by a repeat
             return call.answer
+        if call.state != "running":
+            self.halt.check()
         call = replace(call, request=request)  # whoever takes it up again may have other options
         if (stored := call.goal) is not None:
             wish = replace(wish, goal=lambda _: Goal.from_json(stored))
@@ -124,6 +131,7 @@ class Engine:
         Nothing of it is kept but its transactions: after a restart whoever wants the goal finds it again. Cancelled,
         its work still goes on. Raises RpcError if it is refused, `busy` if somebody works on the same.
         """
+        self.halt.check()
         call = Call(f"{goal.kind}-{uuid.uuid4().hex[:12]}", "", subject, {}, goal=goal.to_json())
         _log.info("%s pursues %s: %s", subject, call.id, reason)
         platform = getattr(goal, "platform", None)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from odyssey.model.holdings import Needs
+from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.planning.images import registry_of, users
 from odyssey.planning.steps import Fetch
@@ -155,11 +156,12 @@ class Images:
 
     # Keeping house
 
-    async def run(self) -> None:
+    async def run(self, halt: Halt) -> None:
         """Have hosts remove what nobody needs, for ever, when their disks are too full."""
         while True:
             await asyncio.sleep(TIDY_SECONDS)
-            await self.tidy(everything=False)
+            if not halt.why():
+                await self.tidy(everything=False)
 
     async def tidy(self, *, everything: bool, hosts: Collection[str] | None = None) -> list[Mapping[str, Any]]:
         """Have hosts remove images that nobody needs; returns those that went, each with its `host`."""

@@ -19,6 +19,7 @@ from typing import Any
 from odyssey.config import OrchestratorLimits
 from odyssey.model.naming import CONTROLLER, is_controller
 from odyssey.orchestrator.appointment import Candidate, Leader, appoint, cut_off, orders
+from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.resync import Changes, Difference, Expected, batches, differ, explained, left_out
 from odyssey.planning.participants import PARTICIPANTS
 from odyssey.state.decisions import StoreDecisionLog
@@ -54,10 +55,11 @@ class Leadership:
 
     def __init__(
         self, hub: Hub, store: Store, view: StateView, decisions: StoreDecisionLog, limits: OrchestratorLimits,
-        epoch: int,
+        epoch: int, halt: Halt,
     ) -> None:  # fmt: skip
         """Must be called in the event loop."""
         self._hub = hub
+        self._halt = halt
         self._store = store
         self._view = view
         self._decisions = decisions
@@ -197,11 +199,13 @@ class Leadership:
         self._present_at.update(dict.fromkeys(self._present(), now))
         self._standings = {standing.candidate.name: standing for standing in looks if standing is not None}
         seen = [standing.candidate for standing in self._standings.values()]
-        await self._appoint(seen, now)
+        if not self._halt.why():
+            await self._appoint(seen, now)
         await self._tell(seen)
         if self.status() != before:  # also where one leads after another: who waits has seen none meanwhile
             self._hub.changed()
-        await self._wait_no_longer(now)
+        if not self._halt.why():
+            await self._wait_no_longer(now)
 
     async def _look(self, name: str, connected: float) -> Standing | None:
         try:
@@ -249,6 +253,8 @@ class Leadership:
         difference = self._may_be_undone(name, differ(held, self._expected.marks, explained(name, records)))
         if not difference:
             return True
+        if self._halt.why():
+            return False
         # What it is in doubt about it asks for, and is told; only then it is known what it lacks.
         in_doubt = (work | frozenset(said["open"])) - {record.id for record in records}
         if not in_doubt and name not in self._syncing and self._clock() >= self._sync_again.get(name, 0.0):

@@ -112,6 +112,8 @@ class Scaler:
         for key in self.load.demands.keys() - changing.keys():
             if key not in self.standings or not self.standings[key].limit:
                 self._demands.answered(key)
+        if self._engine.halt.why():
+            return
         for key in changing.keys() - self._works.keys():
             self._began[key] = time.monotonic()
             self._works[key] = asyncio.create_task(self._pursue(key, changing[key]), name=f"scale {key}")

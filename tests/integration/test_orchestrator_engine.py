@@ -16,6 +16,7 @@ from odyssey.model.naming import CONTROLLER
 from odyssey.orchestrator.calls import PREFIX, CallBook
 from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.engine import Engine
+from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.steps import Outcome
 from odyssey.planning.steps import TransactionStep
 from odyssey.state.decisions import StoreDecisionLog
@@ -132,7 +133,7 @@ class World:
 
     async def start(self) -> None:
         await self.log.load()
-        self.engine = Engine(self.view, self.calls, self.participants, self.runner, LIMITS)  # type: ignore[arg-type]
+        self.engine = Engine(self.view, self.calls, self.participants, self.runner, LIMITS, Halt(self.store))  # type: ignore[arg-type]
         self.decider = Decider(self.engine, self.view, self.participants, None, None, Images(), None, 1.0)  # type: ignore[arg-type]
 
     async def call(self, service: str, call_id: str, system: Json, **options: Any) -> Mapping[str, Any]:

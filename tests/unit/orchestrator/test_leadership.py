@@ -10,6 +10,7 @@ from typing import Any, cast
 
 import schemas
 from odyssey.config import OrchestratorLimits
+from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.leadership import Leadership
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.sqlite import SqliteStore
@@ -56,7 +57,7 @@ async def test_a_change_that_waits_while_another_controller_takes_over_goes_on_a
     await store.open()
     limits = OrchestratorLimits(leader_wait=0.001, leader_timeout=100 * PATIENCE)
     decisions = StoreDecisionLog(store, view)
-    leadership = Leadership(cast(Hub, hub), store, view, decisions, limits, 1)
+    leadership = Leadership(cast(Hub, hub), store, view, decisions, limits, 1, Halt(store))
     await leadership.once()
     waiting: list[asyncio.Task[tuple[str, ...]]] = []
     hub.before_leading = lambda _: waiting.append(asyncio.create_task(leadership.members()))

@@ -1,0 +1,177 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""odysseyd while it leads: puts decision log, hub, engine and API together and keeps them running."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import logging
+
+from odyssey.api.alarms import Alarms
+from odyssey.api.alerts import Alerts
+from odyssey.api.bus import Bus
+from odyssey.api.cabling import Cabling
+from odyssey.api.deciding import Deciding
+from odyssey.api.events import EventQueries
+from odyssey.api.fabric import Fabric
+from odyssey.api.figures import Figures
+from odyssey.api.forwarding import forwarding
+from odyssey.api.handler import Api, Joining, ServiceCalls
+from odyssey.api.images import Images as ImageQueries
+from odyssey.api.inside import Inside
+from odyssey.api.queries import Queries
+from odyssey.api.roles import AccessRole, roles_from_documents
+from odyssey.api.runs import Runs
+from odyssey.api.scaling import Scaling
+from odyssey.api.scaling_events import ScalingEvents
+from odyssey.api.secrets import Secrets
+from odyssey.api.volumes import Volumes
+from odyssey.config import Config
+from odyssey.orchestrator.calls import CallBook
+from odyssey.orchestrator.certificates import Certificates
+from odyssey.orchestrator.couriers import Couriers
+from odyssey.orchestrator.decider import Decider
+from odyssey.orchestrator.engine import Engine
+from odyssey.orchestrator.halt import Halt
+from odyssey.orchestrator.images import Images
+from odyssey.orchestrator.leadership import Leadership
+from odyssey.orchestrator.questions import Questions
+from odyssey.orchestrator.scaler import Scaler
+from odyssey.orchestrator.steps import StepRunner
+from odyssey.process import Process, Work, spawn
+from odyssey.security.ca import CertificateAuthority
+from odyssey.security.enrol import EnrolServer, enrol_context
+from odyssey.security.tokens import JoinTokens
+from odyssey.state.decisions import StoreDecisionLog
+from odyssey.state.eventlog import StoreEventLog
+from odyssey.state.retention import Retention
+from odyssey.state.tokens import TokenStore
+from odyssey.state.view import StateView
+from rdmp.enrolment import pki_files
+from rdmp.hub import Hub
+from rdmp.settings import ConfigError
+from rdmp.tls import Identity
+
+_log = logging.getLogger("odysseyd")
+
+
+class Leader:
+    """The parts of a leader. A new one adds itself to `parts` (its `@answers` methods) and `works` (its loops)."""
+
+    def __init__(self, process: Process, epoch: int) -> None:
+        """Make what all parts build on; nothing is read or written yet."""
+        self.process, self.epoch = process, epoch
+        config = self.config = process.config
+        store = self.store = process.store
+        self.parts: list[object] = [*process.parts]
+        self.works: list[Work] = [Retention(store, config.limits.events_kept, config.limits.events_max_age).run]
+        self.halt = Halt(store)
+        self.roles = _roles(config)
+        self.view = StateView()
+        self.decisions = StoreDecisionLog(store, self.view)
+        self.events = StoreEventLog(store)
+        self.calls = CallBook(store)
+
+    async def start(self, stack: contextlib.AsyncExitStack) -> None:
+        """Take up what the leader before left, and serve until `stack` is closed."""
+        await self._load()
+        self._wire_hub()
+        stack.push_async_callback(self.hub.close)
+        self._wire_engine()
+        self._wire_answers()
+        self._wire_security()
+        self.api.open(self.parts, forwarding(self.questions), self.inside)
+        _log.info("leading %s under epoch %d, state at index %d", self.config.cluster, self.epoch, self.view.index)
+        await self._recover()
+        await self._serve(stack)
+        spawn(stack, *self.works)
+
+    async def _load(self) -> None:
+        await self.decisions.load()
+        for call_id in await self.calls.interrupt():
+            _log.warning("call %s was cut off by a restart; repeat it with the same id to take it up again", call_id)
+
+    def _wire_hub(self) -> None:
+        config, view = self.config, self.view
+        self.scaling = ScalingEvents(view, self.roles, config.limits.scaling_events)
+        self.api = Api(view, self.roles, self.scaling, self.halt)
+        identity = Identity(config.cluster, "orchestrator", config.name)
+        self.hub = Hub(identity, self.decisions, self.events, self.api, self.epoch, view.incarnation, config.rdmp)
+
+    def _wire_engine(self) -> None:
+        hub, view, limits, halt = self.hub, self.view, self.config.limits, self.halt
+        leadership = self.leadership = Leadership(hub, self.store, view, self.decisions, limits, self.epoch, halt)
+        questions = self.questions = Questions(hub, limits.agent_timeout, leadership.spokesman)
+        images = self.images = Images(hub, view, questions)
+        couriers = self.couriers = Couriers(view, questions, limits.settle_interval)
+        runner = StepRunner(hub, questions, leadership, images, couriers, self.epoch, limits.drain_poll)
+        engine = self.engine = Engine(view, self.calls, questions, runner, limits, halt)
+        self.decider = Decider(engine, view, questions, hub, leadership, images, couriers, limits.settle_interval)
+        self.scaler = Scaler(engine, view, questions, hub, self.events)
+        self.works += [self.decider.run, self.scaler.run, leadership.run]
+        self.works += [lambda: couriers.run(halt), lambda: images.run(halt)]
+
+    def _wire_answers(self) -> None:
+        config, hub, view, questions, engine = self.config, self.hub, self.view, self.questions, self.engine
+        self.bus = Bus(self.epoch, view, self.decisions, hub)
+        certificates = Certificates(hub, config.pki_dir)
+        self.works.append(certificates.watch)
+        cabling = Cabling(view, questions)
+        alarms = self.alarms = Alarms(
+            view, questions, hub, cabling, self.bus, certificates, self.decider, self.scaler, self.leadership.status,
+            config.state_dir, config.limits.start_grace,
+        )  # fmt: skip
+        self.queries = Queries(
+            config.cluster, self.epoch, view, self.calls, questions, hub, self.leadership.status, alarms,
+            lambda: engine.cut,
+        )  # fmt: skip
+        calls = ServiceCalls(engine, self.roles)
+        self.parts += [
+            calls, Secrets(view, questions, self.couriers, calls), alarms, self.bus, cabling, self.queries,
+            Fabric(view, questions, alarms), Volumes(view, questions), ImageQueries(view, questions, self.images),
+            EventQueries(self.events), Deciding(self.decider, self.events),
+            Scaling(self.scaler, self.decider, questions),
+        ]  # fmt: skip
+        runs = Runs(engine, hub, config.limits.run_time)
+        self.inside = Inside(view, self.events, hub, self.roles, runs, engine.starting)
+        self.process.metrics.append(Figures(view, questions, self.scaling, self.scaler).now)
+        self.process.posts["/alerts"] = Alerts(self.scaling, hub).post
+
+    def _wire_security(self) -> None:
+        config = self.config
+        authority = self.authority = CertificateAuthority.load(config.ca_dir) if config.ca_dir else None
+        self.tokens = JoinTokens(TokenStore(self.store), config.cluster, authority.fingerprint) if authority else None
+        self.parts.append(Joining(self.tokens, _address(config.enrol_listen)))
+
+    async def _recover(self) -> None:
+        await self.leadership.load()
+        await self.hub.recover()
+        for record in self.view.unfinished():
+            self.bus.carry_out(record.id)
+
+    async def _serve(self, stack: contextlib.AsyncExitStack) -> None:
+        config, hub = self.config, self.hub
+        config.socket.parent.mkdir(parents=True, exist_ok=True)
+        await hub.serve_unix(config.socket)
+        if config.tls_listen is not None:
+            context = pki_files(config.pki_dir).server_context()
+            self.process.contexts.append(context)
+            await hub.serve_tls(*config.tls_listen, context)
+        if self.authority and self.tokens and config.enrol_listen:
+            context = enrol_context(config.pki_dir / "cert.pem", config.pki_dir / "key.pem")
+            self.process.contexts.append(context)
+            report = functools.partial(hub.publish, "peer.joined")
+            enrolment = EnrolServer(self.authority, self.tokens, context, report=report)
+            await enrolment.serve(*config.enrol_listen)
+            stack.push_async_callback(enrolment.close)
+
+
+def _roles(config: Config) -> tuple[AccessRole, ...]:
+    try:
+        return roles_from_documents(config.roles)
+    except ValueError as error:
+        raise ConfigError(str(error)) from error
+
+
+def _address(listen: tuple[str, int] | None) -> str | None:
+    return None if listen is None else f"[{listen[0]}]:{listen[1]}" if ":" in listen[0] else f"{listen[0]}:{listen[1]}"
