@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import subprocess
@@ -84,6 +85,16 @@ def alive(pid: int) -> bool:
         return status.rpartition(")")[2].split()[0] not in ("Z", "X") or len(os.listdir(f"/proc/{pid}/task")) > 1
     except OSError:
         return False
+
+
+def children(pid: int) -> list[int]:
+    """The processes whose parent a process is."""
+    found = []
+    for entry in filter(str.isdigit, os.listdir("/proc")):
+        with contextlib.suppress(OSError):  # it has ended meanwhile
+            if int(Path(f"/proc/{entry}/stat").read_bytes().rpartition(b")")[2].split()[1]) == pid:
+                found.append(int(entry))
+    return found
 
 
 def command_line(pid: int) -> str:

@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Database servers that the tests of one process share; each test takes a database of its own by `fresh()`.
+
+A test that kills, stops or freezes a member calls `up()` at its end, which makes them whole again.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, TypeVar
+
+import pytest
+
+from lab.databases import MissingError, MongoDB, PostgreSQL, Servers
+from lab.settings import Settings
+from tests.ports import free_port
+
+S = TypeVar("S", bound=Servers)
+
+
+@contextmanager
+def running(kind: type[S], members: int, **options: Any) -> Iterator[S]:
+    """Servers on free ports, in a folder that goes with them: the user `postgres` cannot enter those of pytest."""
+    if kind is MongoDB:
+        options = {"cache": Settings.from_environment().cache, **options}
+    ports: set[int] = set()
+    while len(ports) < members:
+        ports.add(free_port())
+    with tempfile.TemporaryDirectory(prefix="odyssey-db-") as directory:
+        servers = kind(Path(directory), tuple(ports), **options)
+        try:
+            servers.up()
+            yield servers
+        finally:
+            servers.down()
+
+
+def _or_skip(kind: type[S], members: int, **options: Any) -> Iterator[S]:
+    try:
+        with running(kind, members, **options) as servers:
+            yield servers
+    except MissingError as error:
+        pytest.skip(str(error))
+
+
+@pytest.fixture(scope="session")
+def postgresql() -> Iterator[PostgreSQL]:
+    """A primary with a synchronous replica."""
+    yield from _or_skip(PostgreSQL, 2)
+
+
+@pytest.fixture(scope="session")
+def postgresql_async() -> Iterator[PostgreSQL]:
+    """A primary that does not wait for its replica: what it commits while that is stopped, a failover loses."""
+    yield from _or_skip(PostgreSQL, 2, synchronous=False)
+
+
+@pytest.fixture(scope="session")
+def mongodb() -> Iterator[MongoDB]:
+    """A replica set of one member."""
+    yield from _or_skip(MongoDB, 1)
+
+
+@pytest.fixture(scope="session")
+def mongodb_set() -> Iterator[MongoDB]:
+    """A replica set of three members."""
+    yield from _or_skip(MongoDB, 3)
