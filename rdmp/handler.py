@@ -10,7 +10,7 @@ from typing import Any
 from rdmp.roles import JOINING_ROLES
 from rdmp.rpc import ProgressSender, RpcError
 from rdmp.streams import Stream
-from rdmp.tls import Identity
+from rdmp.tls import Caller
 
 
 class RpcHandler(ABC):
@@ -18,21 +18,21 @@ class RpcHandler(ABC):
 
     @abstractmethod
     async def call(
-        self, peer: Identity, method: str, params: Mapping[str, Any], progress: ProgressSender
+        self, peer: Caller, method: str, params: Mapping[str, Any], progress: ProgressSender
     ) -> Mapping[str, Any]:
         """Answer one call of ``peer``; raises RpcError.  Cancelled when the caller gives up or leaves."""
 
-    async def stream(self, peer: Identity, method: str, params: Mapping[str, Any], stream: Stream) -> Mapping[str, Any]:
+    async def stream(self, peer: Caller, method: str, params: Mapping[str, Any], stream: Stream) -> Mapping[str, Any]:
         """Answer a call of `peer` that opened a stream, which ends with the answer; the rest as `call`."""
         raise RpcError("unknown_method", f"there is no stream {method} here")
 
-    def may_publish(self, peer: Identity, topic: str, data: Mapping[str, Any]) -> bool:
+    def may_publish(self, peer: Caller, topic: str, data: Mapping[str, Any]) -> bool:
         """Tell whether ``peer`` may publish this (topics of the hub itself, tx, peer and hub, nobody may).
 
         May raise RpcError instead, to refuse with a code and a reason.
         """
         return peer.role in JOINING_ROLES
 
-    def may_subscribe(self, peer: Identity, topics: tuple[str, ...]) -> bool:
+    def may_subscribe(self, peer: Caller, topics: tuple[str, ...]) -> bool:
         """Tell whether ``peer`` may subscribe to ``topics``."""
         return peer.role in ("operator", "orchestrator")

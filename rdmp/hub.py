@@ -7,7 +7,6 @@ import asyncio
 import logging
 import ssl
 import time
-from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,12 +14,11 @@ from typing import Any
 
 from rdmp.decisionlog import DecisionLog
 from rdmp.events import ORCHESTRATOR, Event, EventBus, EventLog
+from rdmp.gate import REVIEW_SECONDS, SHUT_OUT_SECONDS, Gate, hello_refusal
 from rdmp.handler import RpcHandler
 from rdmp.limits import Limits
 from rdmp.listener import Listener, listen_loopback, listen_tcp, listen_unix
 from rdmp.messages import (
-    MIN_MESSAGE_BYTES,
-    PROTOCOL_OLDEST,
     PROTOCOL_VERSION,
     Aborted,
     Ack,
@@ -39,20 +37,18 @@ from rdmp.messages import (
 )
 from rdmp.records import TxProgress, TxRecord
 from rdmp.refusals import Refusals
-from rdmp.roles import ROLES, name_fault
+from rdmp.roles import ROLES
 from rdmp.rpc import PeerAbsent, ProgressSender, RpcError, RpcTimeout
 from rdmp.session import Origin, Session, SessionOwner
 from rdmp.streams import OpenedStream, Stream
 from rdmp.texts import clip
-from rdmp.tls import Certificate, Identity, IdentityError, peer_certificate
+from rdmp.tls import Caller, Certificate, Identity, IdentityError, peer_certificate
 from rdmp.transactions import Transactions
 
 __all__ = ["Hub", "PeerAbsent", "PeerInfo", "RpcError", "RpcHandler", "RpcTimeout"]
 
 Json = Mapping[str, Any]
 _log = logging.getLogger(__name__)
-SHUT_OUT_SECONDS = 600.0
-"""Whoever was refused and did not come again for so long has given up."""
 HUB_TOPICS = ("tx", "peer", "hub")
 """First levels of topics that only the hub itself publishes."""
 
@@ -75,14 +71,12 @@ class _Peer:
     """What the hub knows of a session."""
 
     origin: Origin
-    identity: Identity | None = None
-    certificate: Certificate | None = None
+    identity: Caller | None = None  # once it is admitted
     name: str = ""
     boot: str = ""
     since: float = 0.0
     participant: bool = False
     requests: int = 0  # publish and subscribe that are being answered
-    counted: bool = False  # in _certificates
 
 
 class Hub(SessionOwner):
@@ -106,6 +100,7 @@ class Hub(SessionOwner):
         self.identity = identity
         self.epoch = epoch
         self.limits = limits or Limits()
+        self.gate = Gate(self.limits.connections_per_certificate, clock)
         self._log = log
         self._handler = handler
         self._incarnation = incarnation
@@ -115,8 +110,6 @@ class Hub(SessionOwner):
         self._sessions: dict[Session, _Peer] = {}
         self._participants: dict[str, Session] = {}
         self._left: dict[str, float] = {}  # since when participants are away
-        self._shut_out: dict[Identity, tuple[float, Certificate]] = {}  # when it last came with one that is not good
-        self._certificates: Counter[Identity] = Counter()
         self._refusals = Refusals()
         self._tasks: set[asyncio.Task[None]] = set()
         self._bus = EventBus(events, self.limits, clock)
@@ -160,6 +153,8 @@ class Hub(SessionOwner):
             return Session(self, self.limits, origin)
 
         listener = Listener(sock, kind, session, self.limits, context, self._refusals.add)
+        if not self._listeners:
+            self._spawn(self._keep_reviewing())
         self._listeners.append(listener)
         return listener
 
@@ -272,7 +267,7 @@ class Hub(SessionOwner):
         return [
             PeerInfo(
                 peer.name, peer.identity.role, peer.since, peer.boot, session.queued, peer.origin.address,
-                peer.certificate,
+                peer.identity.certificate,
             )
             for session, peer in self._sessions.items()
             if peer.identity is not None and session.established and not session.closing
@@ -289,9 +284,7 @@ class Hub(SessionOwner):
 
     def shut_out(self) -> Sequence[Certificate]:
         """Return the certificates, not good any more, of those who still try to connect."""
-        since = self._clock() - SHUT_OUT_SECONDS
-        self._shut_out = {who: one for who, one in self._shut_out.items() if one[0] >= since}
-        return [certificate for _, certificate in self._shut_out.values()]
+        return self.gate.shut_out()
 
     def fenced(self) -> Mapping[str, int]:
         """Return the participants that obey us no more and still try to connect, each with the epoch it has seen."""
@@ -300,29 +293,36 @@ class Hub(SessionOwner):
 
     # Sessions
 
+    def review(self) -> int:
+        """Ask the gate about every connection now, and end those that it refuses; returns how many."""
+        ended = 0
+        for session, peer in list(self._sessions.items()):
+            if peer.identity is not None and not session.closing:
+                try:
+                    peer.identity = self.gate.check(peer.identity)
+                except RpcError as error:
+                    session.refuse(error.code, error.message)
+                    ended += 1
+        return ended
+
+    async def _keep_reviewing(self) -> None:
+        while True:
+            await asyncio.sleep(REVIEW_SECONDS)
+            self.review()
+
     def session_opened(self, session: Session) -> None:
-        peer = self._sessions[session] = _Peer(session.origin)
-        if session.origin.kind != "tls":
-            peer.identity = Identity(self.identity.cluster, "operator", f"local:{session.origin.user or 'anybody'}")
+        origin = session.origin
+        peer = self._sessions[session] = _Peer(origin)
+        if origin.kind != "tls":
+            name = f"local:{origin.user or 'anybody'}"
+            peer.identity = Caller(self.identity.cluster, "operator", name, origin.address)
             return
         try:
-            certificate = peer.certificate = peer_certificate(session.info("ssl_object"))
+            peer.identity = self.gate.enter(peer_certificate(session.info("ssl_object")), origin.address)
         except IdentityError as error:
             session.refuse("forbidden", str(error))
-            return
-        identity = peer.identity = certificate.identity
-        if (fault := certificate.fault(self._clock())) is not None:
-            self._shut_out[identity] = self._clock(), certificate
-            session.refuse("certificate_ended", fault)
-            return
-        self._shut_out.pop(identity, None)
-        limit = self.limits.connections_per_certificate
-        if self._certificates[identity] >= limit:
-            text = f"{identity} has {limit} connections already ([rdmp] connections_per_certificate)"
-            session.refuse("too_many_connections", text)
-            return
-        self._certificates[identity] += 1
-        peer.counted = True
+        except RpcError as error:
+            session.refuse(error.code, error.message)
 
     def session_message(self, session: Session, message: Message) -> None:
         peer = self._sessions[session]
@@ -354,10 +354,8 @@ class Hub(SessionOwner):
         for listener in self._listeners:
             listener.closed(session)
         peer = self._sessions.pop(session)
-        if peer.counted and peer.identity is not None:
-            self._certificates[peer.identity] -= 1
-            if self._certificates[peer.identity] <= 0:
-                del self._certificates[peer.identity]
+        if peer.identity is not None and peer.identity.certificate is not None:
+            self.gate.leave(peer.identity.certificate)
         self._bus.unsubscribe(session)
         if self._participants.get(peer.name) is session:
             del self._participants[peer.name]
@@ -419,20 +417,8 @@ class Hub(SessionOwner):
 
     def _refusal(self, origin: Origin, identity: Identity, hello: Hello) -> tuple[str, str] | None:
         """Return code and reason if the peer may not connect."""
-        oldest, newest = hello.versions
-        if newest < PROTOCOL_OLDEST or oldest > PROTOCOL_VERSION:
-            return "version", (
-                f"versions {oldest} to {newest} are offered, {PROTOCOL_OLDEST} to {PROTOCOL_VERSION} are spoken here"
-            )
-        largest = (hello.limits or {}).get("max_message_bytes")
-        if isinstance(largest, int) and largest < MIN_MESSAGE_BYTES:
-            return "bad_message", f"limits.max_message_bytes is {largest}; it must be at least {MIN_MESSAGE_BYTES}"
-        if identity.cluster != self.identity.cluster:
-            return "forbidden", f"{identity} is not of the cluster {self.identity.cluster}"
-        if hello.role != identity.role or (origin.kind == "tls" and hello.name != identity.name):
-            return "forbidden", f"hello says {hello.role} {hello.name}, the connection proves {identity}"
-        if (fault := name_fault(identity.role, identity.name)) is not None:
-            return "forbidden", f"{identity}: {fault}"
+        if refusal := hello_refusal(hello, identity, self.identity.cluster, named=origin.kind == "tls"):
+            return refusal
         if hello.epoch > self.epoch:
             # Callers take part in no transaction: what they say of epochs proves nothing.
             if ROLES[identity.role].participates:

@@ -11,7 +11,7 @@ import math
 import re
 import stat
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -45,6 +45,11 @@ class Identity:
     def __str__(self) -> str:
         return f"odyssey://{self.cluster}/{self.role}/{self.name}"
 
+    @property
+    def subject(self) -> str:
+        """``<role>/<name>``, as roles and the audit log name somebody."""
+        return f"{self.role}/{self.name}"
+
     @classmethod
     def parse(cls, uri: str) -> Identity:
         """Read ``odyssey://<cluster>/<role>/<name>``; raises IdentityError."""
@@ -58,16 +63,24 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """Whose a certificate is, and from when until when it is good, in seconds since 1970."""
+    """Whose a certificate is, and from when until when it is good, in seconds since 1970.
+
+    ``serial`` is in lower-case hexadecimal digits. ``series`` is the dnQualifier of its subject, by which revoked
+    certificates are told from later ones of the same owner.
+    """
 
     identity: Identity
     begins: float
     ends: float
+    serial: str = ""
+    series: str = ""
+    der: bytes = field(default=b"", compare=False, repr=False)
 
     @classmethod
     def read(cls, certificate: x509.Certificate) -> Certificate:
         """Return what a certificate says, whoever signed it; raises IdentityError."""
         from cryptography import x509
+        from cryptography.hazmat.primitives.serialization import Encoding
 
         try:
             names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -75,7 +88,9 @@ class Certificate:
             raise IdentityError(f"it has no odyssey:// name: {error}") from error
         identity = _one([str(uri) for uri in names.get_values_for_type(x509.UniformResourceIdentifier)])
         times = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-        return cls(identity, times[0].timestamp(), times[1].timestamp())
+        series = "".join(str(one.value) for one in certificate.subject if one.oid == x509.NameOID.DN_QUALIFIER)
+        serial, der = f"{certificate.serial_number:x}", certificate.public_bytes(Encoding.DER)
+        return cls(identity, times[0].timestamp(), times[1].timestamp(), serial, series, der)
 
     @property
     def renewal(self) -> str:
@@ -103,6 +118,21 @@ class Certificate:
         days = math.ceil((self.ends - now) / DAY)
         left = "within a day" if days == 1 else f"in {days} days"
         return f"the certificate of {self.identity} ends {left}; {self.renewal}"
+
+
+@dataclass(frozen=True, slots=True)
+class Caller(Identity):
+    """Somebody who asks, with what its connection tells. Callers of one identity are equal, so they share limits."""
+
+    address: str = field(default="", compare=False)
+    certificate: Certificate | None = field(default=None, compare=False)
+    groups: tuple[str, ...] = field(default=(), compare=False)
+
+    @classmethod
+    def of(cls, certificate: Certificate, address: str) -> Caller:
+        """Return the owner of a certificate."""
+        who = certificate.identity
+        return cls(who.cluster, who.role, who.name, address, certificate)
 
 
 def how_to_get(role: str, name: str = "NAME", folder: str = "DIR") -> str:
@@ -172,7 +202,9 @@ def peer_certificate(ssl_object: ssl.SSLObject | ssl.SSLSocket) -> Certificate:
     found: Any = ssl_object.getpeercert() or {}
     identity = _one([str(entry[1]) for entry in found.get("subjectAltName", ()) if entry[0] == "URI"])
     begins, ends = (ssl.cert_time_to_seconds(found[key]) for key in ("notBefore", "notAfter"))
-    return Certificate(identity, begins, ends)
+    series = "".join(value for part in found["subject"] for name, value in part if name == "dnQualifier")
+    serial = f"{int(found['serialNumber'], 16):x}"
+    return Certificate(identity, begins, ends, serial, series, ssl_object.getpeercert(binary_form=True) or b"")
 
 
 def _one(uris: list[str]) -> Identity:

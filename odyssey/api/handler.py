@@ -21,7 +21,7 @@ from odyssey.state.view import StateView
 from rdmp.handler import RpcHandler
 from rdmp.rpc import RpcError, check_call
 from rdmp.streams import Stream
-from rdmp.tls import Identity
+from rdmp.tls import Caller
 
 _log = logging.getLogger(__name__)
 
@@ -48,7 +48,7 @@ class ServiceCalls:
         except StoreError as error:
             raise RpcError("store_failed", f"{error}; then repeat the call with the same id") from error
 
-    def authorise(self, peer: Identity, permission: Permission) -> None:
+    def authorise(self, peer: Caller, permission: Permission) -> None:
         """Raise Forbidden unless `peer` has the permission."""
         authorise(peer, permission, self._roles)
 
@@ -86,7 +86,7 @@ def _permission(service: str, system: Mapping[str, Any]) -> Permission:
     return Permission(service, platform if isinstance(platform, str) else "", network)
 
 
-def allowed(peer: Identity, permission: Permission, roles: tuple[AccessRole, ...]) -> bool:
+def allowed(peer: Caller, permission: Permission, roles: tuple[AccessRole, ...]) -> bool:
     """Whether `peer` has the permission."""
     try:
         authorise(peer, permission, roles)
@@ -117,7 +117,7 @@ class Api(RpcHandler):
         for methods in (more, *map(methods_of, parts)):
             self._methods |= {rpc.name: (rpc, method) for rpc, method in methods.items()}
 
-    def may_publish(self, peer: Identity, topic: str, data: Mapping[str, Any]) -> bool:
+    def may_publish(self, peer: Caller, topic: str, data: Mapping[str, Any]) -> bool:
         check_topic(topic)
         if topic.startswith(PREFIX):
             self._scaling.check(peer, topic, data)
@@ -127,10 +127,10 @@ class Api(RpcHandler):
             raise RpcError("forbidden", reason)
         return allowed(peer, Permission(f"publish:{topic}"), self._roles)
 
-    def may_subscribe(self, peer: Identity, topics: tuple[str, ...]) -> bool:
+    def may_subscribe(self, peer: Caller, topics: tuple[str, ...]) -> bool:
         return all(allowed(peer, Permission(f"subscribe:{topic}"), self._roles) for topic in topics)
 
-    async def call(self, peer: Identity, method: str, params: Params, progress: Progress) -> Answer:
+    async def call(self, peer: Caller, method: str, params: Params, progress: Progress) -> Answer:
         """Answer one RPC of `peer`: schema first, then role. Raises RpcError with a code and a text for people."""
         check_call("odysseyd-methods", method, params)
         rpc, answer = self._methods[method]
@@ -142,7 +142,7 @@ class Api(RpcHandler):
             self._halt.check_store()
         return await answer(Asked(peer, params, progress))
 
-    async def stream(self, peer: Identity, method: str, params: Params, stream: Stream) -> Answer:
+    async def stream(self, peer: Caller, method: str, params: Params, stream: Stream) -> Answer:
         """Answer a stream of `peer`."""
         assert self._inside is not None, "opened before the hub serves"
         return await self._inside.stream(peer, method, params, stream)

@@ -17,7 +17,7 @@ from rdmp.hub import Hub
 from rdmp.rpc import PeerAbsent, RpcError, check_call
 from rdmp.streams import Stream, relay
 from rdmp.texts import similar
-from rdmp.tls import Identity
+from rdmp.tls import Caller
 
 Json = Mapping[str, Any]
 _log = logging.getLogger(__name__)
@@ -51,7 +51,7 @@ class Inside:
         self._roles = roles
         self._runs = runs
 
-    async def stream(self, peer: Identity, method: str, params: Json, near: Stream) -> Json:
+    async def stream(self, peer: Caller, method: str, params: Json, near: Stream) -> Json:
         """Answer one stream of `peer` for as long as it lasts. Raises RpcError."""
         check_call("node-streams", method, params)
         by = f"{peer.role}/{peer.name}"

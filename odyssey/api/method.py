@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal, TypeVar
 
-from rdmp.tls import Identity
+from rdmp.tls import Caller
 
 Params = Mapping[str, Any]
 Answer = Mapping[str, Any]
@@ -18,7 +18,7 @@ Progress = Callable[[Params], Awaitable[None]]
 class Asked:
     """One call: who makes it, its parameters, and how to tell something before the answer."""
 
-    peer: Identity
+    peer: Caller
     params: Params
     progress: Progress
 

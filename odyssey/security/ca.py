@@ -148,15 +148,16 @@ class CertificateAuthority:
         )
         return IssuedFiles(directory / "cert.pem", directory / "key.pem", directory / "ca.pem")
 
-    def sign(self, csr_pem: bytes, role: str, name: str) -> bytes:
+    def sign(self, csr_pem: bytes, role: str, name: str, *, series: str = "") -> bytes:
         """Answer a PKCS#10 request (RFC 2986) with a certificate for `role`/`name`, PEM.
 
         Only the public key is taken from the request; its signature proves that the asker has the private key.
+        `series` is what `odyssey.security.revocation` gave for it.
         Raises CaError for a request that is damaged, is not signed by its key, or has no P-256 key.
         """
-        return self._certify(checked_request_key(csr_pem), role, name, ())
+        return self._certify(checked_request_key(csr_pem), role, name, (), series)
 
-    def _certify(self, public_key: PublicKey, role: str, name: str, hosts: Iterable[str]) -> bytes:
+    def _certify(self, public_key: PublicKey, role: str, name: str, hosts: Iterable[str], series: str = "") -> bytes:
         """The certificate of `public_key` for `role`/`name`, PEM."""
         uri = subject_uri(self.cluster, role, name)
         now = datetime.datetime.now(datetime.UTC)
@@ -165,7 +166,7 @@ class CertificateAuthority:
         usages = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
         identifier = self._certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
         certificate = (
-            _certificate(name, public_key, [x509.UniformResourceIdentifier(uri), *map(_host_name, hosts)])
+            _certificate(name, public_key, [x509.UniformResourceIdentifier(uri), *map(_host_name, hosts)], series)
             .issuer_name(self._certificate.subject)
             .not_valid_before(max(now - CLOCK_SKEW, self._certificate.not_valid_before_utc))
             .not_valid_after(min(now + LEAF_LIFETIME, self._certificate.not_valid_after_utc))
@@ -216,7 +217,7 @@ def _self_signed(key: ec.EllipticCurvePrivateKey, cluster: str) -> x509.Certific
 
 
 def _certificate(
-    name: str, key: PublicKey, alternatives: Iterable[x509.GeneralName], *, signs: bool = False
+    name: str, key: PublicKey, alternatives: Iterable[x509.GeneralName], series: str = "", *, signs: bool = False
 ) -> x509.CertificateBuilder:
     """What an authority (`signs`) and a leaf have alike; TLS 1.3 needs no more of a leaf's key than the signature."""
     usage = x509.KeyUsage(
@@ -230,9 +231,10 @@ def _certificate(
         encipher_only=False,
         decipher_only=False,
     )
+    qualifier = [x509.NameAttribute(NameOID.DN_QUALIFIER, series)] if series else []
     return (
         x509.CertificateBuilder()
-        .subject_name(_common_name(name))
+        .subject_name(x509.Name([*_common_name(name), *qualifier]))
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .add_extension(x509.BasicConstraints(ca=signs, path_length=0 if signs else None), critical=True)

@@ -28,7 +28,7 @@ from rdmp.participant_table import Entry, Meta, Phase, Write
 from rdmp.records import TxRecord
 from rdmp.rpc import ProgressSender, RpcError
 from rdmp.session import Origin, Session
-from rdmp.tls import Identity
+from rdmp.tls import Caller, Identity
 
 LIMIT = 1 << 16
 LIMITS = Limits(heartbeat=60, stage_wait=60, calls_per_peer=4, subscriptions_per_peer=2, offences_per_connection=1000)
@@ -133,7 +133,7 @@ class _Peer:
         self.wire = _Wire()
         self.session = Session(hub, LIMITS, Origin("tcp", str(identity)))
         self.session.connection_made(self.wire)
-        hub._sessions[self.session].identity = identity
+        hub._sessions[self.session].identity = Caller(identity.cluster, identity.role, identity.name)
 
     def take(self, data: bytes) -> None:
         if not self.wire.closed:

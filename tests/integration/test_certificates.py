@@ -44,6 +44,17 @@ async def test_an_agent_is_told_why_it_is_refused_and_comes_back_with_a_new_one(
         await task
 
 
+async def test_a_connection_ends_when_its_certificate_does(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rdmp.hub.REVIEW_SECONDS", 0.02)
+    files = cluster.pki.issue("agent", "h1", days=2)
+    async with cluster.hub() as (hub, port), running(Recorder(), cluster.folder / "journal", files, [port]):
+        monkeypatch.setattr(hub.gate, "_clock", lambda: files.certificate().begins - 1)
+        assert hub.review() == 0
+        monkeypatch.setattr(hub.gate, "_clock", lambda: files.certificate().ends)
+        await until(lambda: not hub.peers())
+        assert hub.shut_out() == [files.certificate()]
+
+
 async def test_a_renewed_certificate_is_shown_without_a_restart(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

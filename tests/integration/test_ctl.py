@@ -24,7 +24,7 @@ from rdmp.events import MemoryEventLog
 from rdmp.handler import RpcHandler
 from rdmp.hub import Hub
 from rdmp.rpc import PeerAbsent, ProgressSender, RpcError
-from rdmp.tls import Identity, TlsFiles
+from rdmp.tls import Caller, Identity, TlsFiles
 from schemas import Fault
 
 
@@ -38,7 +38,7 @@ class Handler(RpcHandler):
     calls: list[tuple[Identity, str, Mapping[str, Any]]] = field(default_factory=list)
 
     async def call(
-        self, peer: Identity, method: str, params: Mapping[str, Any], progress: ProgressSender
+        self, peer: Caller, method: str, params: Mapping[str, Any], progress: ProgressSender
     ) -> Mapping[str, Any]:
         self.calls.append((peer, method, params))
         if method == "status":

@@ -13,7 +13,7 @@ from odyssey.api.method import Asked
 from odyssey.api.roles import DEFAULT_ROLES, roles_from_documents
 from odyssey.state.store import StoreError
 from rdmp.rpc import RpcError
-from rdmp.tls import Identity
+from rdmp.tls import Caller
 
 SHOP = roles_from_documents(
     {"shop": {"subjects": ["publisher/shop"], "allow": [{"services": ["*"], "platforms": ["shop"]}]}}
@@ -25,10 +25,10 @@ async def test_a_document_without_a_name_is_of_no_platform(name: Any) -> None:
     """Its schema refuses it later; until then only who may work on all platforms comes so far."""
     call = {"SYSServiceID": "addPlatform", "id": "x", "data": [{"System": {"document": {"platform": name}}}]}
     engine = AsyncMock()
-    await ServiceCalls(engine, DEFAULT_ROLES).call(Asked(Identity("lab", "operator", "ann"), call, AsyncMock()))
+    await ServiceCalls(engine, DEFAULT_ROLES).call(Asked(Caller("lab", "operator", "ann"), call, AsyncMock()))
     engine.submit.assert_awaited_once()
     with pytest.raises(RpcError) as refused:
-        await ServiceCalls(engine, SHOP).call(Asked(Identity("lab", "publisher", "shop"), call, AsyncMock()))
+        await ServiceCalls(engine, SHOP).call(Asked(Caller("lab", "publisher", "shop"), call, AsyncMock()))
     assert refused.value.code == "forbidden"
 
 
@@ -37,5 +37,5 @@ async def test_a_store_that_cannot_write_is_told_and_is_no_fault_inside() -> Non
     engine = AsyncMock()
     engine.submit.side_effect = StoreError("odyssey.db: cannot be written: the disk is full")
     with pytest.raises(RpcError, match="disk is full; then repeat the call") as failed:
-        await ServiceCalls(engine, DEFAULT_ROLES).call(Asked(Identity("lab", "operator", "ann"), call, AsyncMock()))
+        await ServiceCalls(engine, DEFAULT_ROLES).call(Asked(Caller("lab", "operator", "ann"), call, AsyncMock()))
     assert failed.value.code == "store_failed"

@@ -16,10 +16,10 @@ from odyssey.api.events import EventQueries
 from odyssey.api.method import Asked
 from rdmp.events import Event, MemoryEventLog, matches
 from rdmp.frames import Decoder, encode
-from rdmp.tls import Identity
+from rdmp.tls import Caller
 
 MAX = 4 * 1024 * 1024
-ANN = Identity("lab", "operator", "ann")
+ANN = Caller("lab", "operator", "ann")
 
 
 class Hangup(Exception):

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Who may be connected to a hub: asked when a connection opens, and again for as long as it stands."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+
+from rdmp.messages import MIN_MESSAGE_BYTES, PROTOCOL_OLDEST, PROTOCOL_VERSION, Hello
+from rdmp.roles import name_fault
+from rdmp.rpc import RpcError
+from rdmp.tls import Caller, Certificate, Identity
+
+SHUT_OUT_SECONDS = 600.0
+"""Whoever was refused and did not come again for so long has given up."""
+REVIEW_SECONDS = 1.0
+"""How often open connections are looked at. A timer for each would miss a wall clock that is set."""
+
+Check = Callable[[Caller], Caller]
+"""Returns a caller that has a certificate, with its groups if it knows them, or raises RpcError to refuse it.
+
+It runs at each review for every connection, so it answers from memory.
+"""
+
+
+class Gate:
+    """Judges those who show a certificate of the CA. Whoever has a further condition appends it to ``checks``."""
+
+    def __init__(self, connections: int, clock: Callable[[], float]) -> None:
+        """One identity may have ``connections`` at once; ``clock`` gives seconds since 1970."""
+        self.checks: list[Check] = []
+        self._limit = connections
+        self._clock = clock
+        self._connections: Counter[Identity] = Counter()
+        self._shut_out: dict[Identity, tuple[float, Certificate]] = {}  # when it last came with one that is not good
+
+    def check(self, caller: Caller) -> Caller:
+        """Return the caller as it counts now; raises RpcError if it does not. Those without TLS always count."""
+        if (certificate := caller.certificate) is None:
+            return caller
+        for check in self.checks:
+            caller = check(caller)
+        if self._clock() >= certificate.ends:  # not its beginning: a clock that is set back ends no connection
+            self._check_time(certificate)
+        return caller
+
+    def enter(self, certificate: Certificate, address: str) -> Caller:
+        """Admit a new connection, which counts until ``leave``. Raises RpcError."""
+        caller, identity = self.check(Caller.of(certificate, address)), certificate.identity
+        self._check_time(certificate)
+        self._shut_out.pop(identity, None)
+        if self._connections[identity] >= self._limit:
+            text = f"{identity} has {self._limit} connections already ([rdmp] connections_per_certificate)"
+            raise RpcError("too_many_connections", text)
+        self._connections[identity] += 1
+        return caller
+
+    def leave(self, certificate: Certificate) -> None:
+        """A connection that was admitted has ended."""
+        self._connections[certificate.identity] -= 1
+        if self._connections[certificate.identity] <= 0:
+            del self._connections[certificate.identity]
+
+    def shut_out(self) -> Sequence[Certificate]:
+        """Return the certificates, ended or not begun, of those who still try to connect."""
+        since = self._clock() - SHUT_OUT_SECONDS
+        self._shut_out = {who: one for who, one in self._shut_out.items() if one[0] >= since}
+        return [certificate for _, certificate in self._shut_out.values()]
+
+    def _check_time(self, certificate: Certificate) -> None:
+        if (fault := certificate.fault(self._clock())) is not None:
+            self._shut_out[certificate.identity] = self._clock(), certificate
+            raise RpcError("certificate_ended", fault)
+
+
+def hello_refusal(hello: Hello, identity: Identity, cluster: str, *, named: bool) -> tuple[str, str] | None:
+    """Return code and reason if ``identity`` may not say this hello; ``named``: its connection proves a name."""
+    oldest, newest = hello.versions
+    if newest < PROTOCOL_OLDEST or oldest > PROTOCOL_VERSION:
+        return "version", (
+            f"versions {oldest} to {newest} are offered, {PROTOCOL_OLDEST} to {PROTOCOL_VERSION} are spoken here"
+        )
+    largest = (hello.limits or {}).get("max_message_bytes")
+    if isinstance(largest, int) and largest < MIN_MESSAGE_BYTES:
+        return "bad_message", f"limits.max_message_bytes is {largest}; it must be at least {MIN_MESSAGE_BYTES}"
+    if identity.cluster != cluster:
+        return "forbidden", f"{identity} is not of the cluster {cluster}"
+    if hello.role != identity.role or (named and hello.name != identity.name):
+        return "forbidden", f"hello says {hello.role} {hello.name}, the connection proves {identity}"
+    if (fault := name_fault(identity.role, identity.name)) is not None:
+        return "forbidden", f"{identity}: {fault}"
+    return None
