@@ -187,7 +187,7 @@ class PostgreSQL(Servers):
 
     def url(self, database: str) -> str:
         """The address of a database, with all members, as `[store] url` takes it."""
-        return f"postgresql://postgres@{','.join(self._hosts)}/{database}"
+        return f"postgresql://postgres@{','.join(self._hosts)}/{database}?sslmode=disable"
 
     def create(self, database: str) -> str:
         """Make a database unless it is there; return its URL."""
@@ -294,7 +294,7 @@ class MongoDB(Servers):
 
     def url(self, database: str) -> str:
         """The address of a database, with all members, as `[store] url` takes it."""
-        return f"mongodb://{','.join(self._hosts)}/{database}?replicaSet=rs0"
+        return f"mongodb://{','.join(self._hosts)}/{database}?replicaSet=rs0&tls=false"
 
     def primary(self) -> int:
         """The member that takes writes; waits for an election."""

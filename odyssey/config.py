@@ -6,9 +6,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
-from rdmp.settings import KnownAddress, Settings
+from rdmp.settings import KnownAddress, Rule, Settings
+
+_Wait = Annotated[float, Rule("a number from 0.5 to 3600", (int, float), lambda value: 0.5 <= value <= 3600, float)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +51,24 @@ class OrchestratorLimits:
     """How old a kept event may become."""
 
 
+@dataclass(frozen=True, slots=True)
+class StoreSettings:
+    """Where the state is kept (docs/stores.md). Times in seconds."""
+
+    url: str | None = None
+    """Of PostgreSQL or MongoDB; without it SQLite in `state_dir`, to which only `backups` applies."""
+    password_file: Path | None = None
+    lease: _Wait = 5.0
+    """How long the leader may give no sign of life, then a standby takes over. The same for all orchestrators."""
+    timeout: _Wait = 5.0
+    """How long one request to the database may take, then it is made again on a new connection."""
+    waiting_commits: int = 10_000
+    event_bytes: int = 256 * 2**20
+    """Of all events together, which each orchestrator holds in memory; the oldest are forgotten."""
+    backups: Annotated[int, Rule("a whole number, 0 or more", (int,), lambda value: value >= 0, int)] = 24
+    """Hourly exports that are kept in `state_dir/backup`."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config(Settings):
     """Everything that odysseyd needs to start."""
@@ -62,6 +82,7 @@ class Config(Settings):
     tls_listen: KnownAddress | None = None
     enrol_listen: KnownAddress | None = None
     name: str = "odysseyd"
+    store: StoreSettings = field(default_factory=StoreSettings)
     limits: OrchestratorLimits = field(default_factory=OrchestratorLimits)
     roles: Mapping[str, Any] = field(default_factory=dict)
     """Read by `odyssey.api.roles`; empty means its defaults."""

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
 """The abstract store: documents with revisions, an event log, the audit log, and who leads.
 
-A commit is atomic, and one that was acknowledged as durable survives the machine. `tests/unit/state/test_store.py`
+A commit is atomic, and one that was acknowledged as durable survives the machine. `tests/integration/test_stores.py`
 holds every implementation to this.
 """
 

@@ -4,82 +4,48 @@
 from __future__ import annotations
 
 import asyncio
-import sqlite3
+import json
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from odyssey.api.events import backwards
 from odyssey.state import retention
+from odyssey.state.chain import Account, AuditHead
 from odyssey.state.eventlog import StoreEventLog
 from odyssey.state.retention import Retention
-from odyssey.state.sqlite import SqliteStore
-from odyssey.state.store import Conflict, Holder, LeaseHeldError, Set, Store, StoreError, StoreUnusableError
+from odyssey.state.store import (
+    SCHEMA_VERSION,
+    Conflict,
+    Holder,
+    LeaseHeldError,
+    Meta,
+    Set,
+    Step,
+    Store,
+    StoreUnusableError,
+)
 from rdmp.events import EventBus, NewEvent
 from rdmp.limits import Limits
+from tests.integration.stores import Stores
+
+
+@pytest.fixture(params=["sqlite", "postgresql", "mongodb"])
+def url(request: pytest.FixtureRequest) -> str | None:
+    return None if request.param == "sqlite" else request.getfixturevalue(request.param).fresh()
 
 
 @pytest.fixture
-async def store(tmp_path: Path) -> AsyncIterator[Store]:
-    opened = SqliteStore(tmp_path / "state")
-    await opened.open()
-    yield opened
-    await opened.close()
+async def stores(tmp_path: Path, url: str | None) -> AsyncIterator[Stores]:
+    async with Stores(tmp_path, url) as made:
+        yield made
 
 
-async def test_events_of_the_version_before_have_no_publisher(tmp_path: Path) -> None:
-    (tmp_path / "state").mkdir()
-    with sqlite3.connect(tmp_path / "state/odyssey.db") as old:
-        old.execute("CREATE TABLE event (idx INTEGER PRIMARY KEY AUTOINCREMENT, time TEXT, topic TEXT, data TEXT)")
-        old.execute("INSERT INTO event (time, topic, data) VALUES ('now', 't', '{}')")
-    store = SqliteStore(tmp_path / "state")
-    await store.open()
-    await store.commit(None, [NewEvent("t", {}, "now", "agent/h1"), NewEvent("t", {}, "now")])
-    assert [event.publisher for event in await store.read(0, 9)] == [None, "agent/h1", "orchestrator"]
-    await store.close()
-
-
-@pytest.mark.parametrize("work", ["_commit", "_raise_epoch", "_trim", "_list"])
-async def test_a_full_disk_is_told_with_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, work: str) -> None:
-    def full(*_: object) -> None:
-        raise sqlite3.OperationalError("database or disk is full")
-
-    store = SqliteStore(tmp_path / "state")
-    await store.open()
-    with monkeypatch.context() as patched, pytest.raises(StoreError, match=r"odyssey\.db: cannot be used") as caught:
-        patched.setattr(f"odyssey.state.sqlite.{work}", full)
-        await store.commit(Set("a", {"x": 1}))
-        await store.acquire(Holder("one"))
-        await store.trim(1, "now")
-        await store.list("")
-    assert not isinstance(caught.value, StoreUnusableError), "there may be room later"
-    await store.commit(Set("a", {"x": 1}))
-    await store.close()
-
-
-async def test_a_damaged_store_is_no_matter_of_another_try(tmp_path: Path) -> None:
-    store = SqliteStore(tmp_path)
-    await store.open()
-    await store.commit(None, [Set(f"node/{number}", {"text": "x" * 900}) for number in range(100)])
-    await store.close()
-    path = tmp_path / "odyssey.db"
-    whole = path.read_bytes()
-    no_json, no_text = (whole.replace(b'{"text"', wrong) for wrong in (b'{"text#', b'{"tex\xff"'))
-    for damaged in (no_json, no_text, whole[:4096] + b"\xff" * (len(whole) - 4096), b"no database" * 1000):
-        path.write_bytes(damaged)
-        with pytest.raises(StoreUnusableError, match="is damaged") as caught:
-            await _read_all(tmp_path)
-        assert "xxx" not in str(caught.value), "a document may be long"
-
-
-async def _read_all(folder: Path) -> None:
-    store = SqliteStore(folder)
-    try:
-        await store.open()
-        await store.list("")
-    finally:
-        await store.close()
+@pytest.fixture
+async def store(stores: Stores) -> Store:
+    return await stores.leader("one")
 
 
 async def test_a_document_comes_back_with_its_revision(store: Store) -> None:
@@ -136,49 +102,6 @@ async def test_events_are_numbered_once_and_read_on_from_any_index(store: Store)
     assert await store.last_event() == 5
 
 
-async def test_the_epoch_rises_with_every_lease_and_the_incarnation_stays(tmp_path: Path) -> None:
-    epochs, incarnations = [], set()
-    for _ in range(3):
-        store = SqliteStore(tmp_path)
-        await store.open()
-        epochs.append(await store.acquire(Holder("one")))
-        incarnations.add(store.meta.incarnation)
-        await store.close()
-    assert epochs == [1, 2, 3]
-    assert len(incarnations) == 1
-
-
-async def test_a_second_leader_on_one_store_is_refused(tmp_path: Path) -> None:
-    first, second = SqliteStore(tmp_path), SqliteStore(tmp_path)
-    await first.open()
-    await second.open()
-    await first.acquire(Holder("one"))
-    with pytest.raises(LeaseHeldError, match="another odysseyd leads"):
-        await second.acquire(Holder("two"))
-    await first.close()
-    await second.close()
-
-
-async def test_a_store_of_a_newer_schema_is_refused(tmp_path: Path) -> None:
-    store = SqliteStore(tmp_path)
-    await store.open()
-    await store.close()
-    with sqlite3.connect(tmp_path / "odyssey.db") as connection:
-        connection.execute("UPDATE meta SET value = '99' WHERE name = 'schema'")
-    again = SqliteStore(tmp_path)
-    with pytest.raises(StoreError, match="schema version 99"):
-        await again.open()
-    await again.close()
-
-
-async def test_the_files_are_readable_by_the_owner_alone(tmp_path: Path) -> None:
-    store = SqliteStore(tmp_path / "state")
-    await store.open()
-    assert (tmp_path / "state").stat().st_mode & 0o777 == 0o700
-    assert (tmp_path / "state" / "odyssey.db").stat().st_mode & 0o777 == 0o600
-    await store.close()
-
-
 async def test_events_beyond_a_number_are_forgotten_oldest_first(store: Store) -> None:
     await store.commit(None, [NewEvent("t", {"n": number}, "2026-11-23T10:00:00Z") for number in range(25)])
     assert await store.trim(10, "2026-11-01T00:00:00Z", limit=4) == 4
@@ -222,3 +145,84 @@ async def test_scaling_events_push_out_neither_history_nor_what_still_counts(sto
     assert [event.index async for event in backwards(log, 1, 2000)] == [2000, 1999, 6, 5, 4, 3, 2, 1]
     following = EventBus(log, Limits(), lambda: 0).follow([">"], 7, 2000, lambda *_: pytest.fail("nothing is lost"))
     assert (await anext(following)).index == 1999
+
+
+async def test_the_epoch_rises_with_every_leader_and_the_incarnation_stays(stores: Stores) -> None:
+    seen = []
+    for name in ("one", "two", "one"):
+        store = await stores.leader(name)
+        seen.append(store.meta)
+        await store.close()
+    assert seen == [Meta(SCHEMA_VERSION, seen[0].incarnation, epoch) for epoch in (1, 2, 3)]
+
+
+async def test_a_second_leader_is_refused(stores: Stores, store: Store) -> None:
+    with pytest.raises(LeaseHeldError, match="another odysseyd leads"):
+        await stores.leader("two")
+
+
+async def test_a_newer_schema_is_refused_with_both_versions(stores: Stores, store: Store) -> None:
+    await store.commit(None, [replace(store.meta, schema=99)])
+    await store.close()
+    with pytest.raises(StoreUnusableError, match=f"version 99, this odysseyd knows {SCHEMA_VERSION}"):
+        await stores.opened()
+
+
+async def test_a_bad_commit_fails_whole_and_alone(store: Store) -> None:
+    steps: list[Step] = [NewEvent("t", {}, "now"), Account({"subject": "a"})]
+    outcomes = await asyncio.gather(
+        store.commit(Set("a", {}), [*steps, Set("b", {"x": float("nan")})]),
+        store.commit(Set("c", {}), [*steps, Set("d", {}, expect=7)]),
+        store.commit(Set("e", {}), steps), return_exceptions=True,
+    )  # fmt: skip
+    assert [type(outcome).__name__ for outcome in outcomes] == ["ValueError", "Conflict", "Written"]
+    assert [document.key for document in await store.list("")] == ["e"]
+    assert (await store.last_event(), len(await store.audit(0, 9))) == (1, 1)
+
+
+async def test_a_commit_is_written_though_its_caller_is_cancelled(store: Store) -> None:
+    caller = asyncio.create_task(store.commit(Set("a", {})))
+    await asyncio.sleep(0)
+    caller.cancel()
+    await store.commit(Set("a", {}, expect=1))
+
+
+async def test_any_json_comes_back_after_a_restart(stores: Stores, store: Store) -> None:
+    value = {"$set.a": "\0 ü 🐋 ' %s \\", "large": "x" * 20_000_000, "number": 2**70, "audit": [None, 0.1]}
+    await store.commit(Set("audit", value))
+    await store.close()
+    found = await (await stores.opened()).get("audit")
+    assert found is not None
+    assert found.value == value
+
+
+async def test_audit_records_are_chained_over_leaders_and_outlive_events(stores: Stores, store: Store) -> None:
+    await asyncio.gather(*(store.commit(None, [Account({"text": f"ü {number}"})]) for number in range(3)))
+    await store.trim(0, "2999")
+    await store.close()
+    store = await stores.leader("two")
+    await store.commit(None, [Account({"text": "ü 3"})])
+    head = AuditHead()
+    for number, row in enumerate(await store.audit(0, 9)):
+        head, expected = head.link({"text": f"ü {number}"})
+        assert row == expected
+    assert (head.n, await store.audit_head()) == (4, head)
+    await store.forget_audit(2)
+    assert [json.loads(row.text)["n"] for row in await store.audit(0, 1)] == [3]
+    await store.forget_audit(4)
+    assert (await store.audit(0, 9), await store.audit_head()) == ([], head)
+
+
+async def test_contents_replace_all_that_was_there(stores: Stores, store: Store) -> None:
+    for _ in range(2):
+        await store.commit(Set("a", {"x": 1}), [NewEvent("t", {}, "now", "agent/h1"), Account({})])
+    await store.trim(1, "")
+    contents = replace(await store.contents(), meta=Meta(SCHEMA_VERSION, "other", 2000))
+    audit = await store.audit(0, 9)
+    await store.commit(Set("b", {}), [NewEvent("t", {}, "now"), Account({})])
+    await store.replace(contents, audit)
+    await store.close()
+    store = await stores.opened()
+    assert (await store.contents(), await store.audit(0, 9), store.standing.torn) == (contents, audit, False)
+    assert await store.acquire(Holder("two")) == 2001
+    assert (await store.commit(Set("a", {}, expect=2), [NewEvent("t", {}, "now")])).events == (3,)

@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Which store the configuration names."""
+
+from __future__ import annotations
+
+import importlib
+import re
+from pathlib import Path
+
+from odyssey.config import Config
+from odyssey.state.shared.store import SharedStore
+from odyssey.state.sqlite import SqliteStore
+from odyssey.state.store import Store
+from rdmp.settings import ConfigError
+
+_DATABASES = {  # by scheme: the module, which is named as its extra is, and the class
+    "postgresql": ("postgres", "Postgres"), "postgres": ("postgres", "Postgres"),
+    "mongodb": ("mongodb", "MongoDB"), "mongodb+srv": ("mongodb", "MongoDB"),
+}  # fmt: skip
+_PASSWORD = re.compile(r"://[^/:@]*:[^?]*@|[?&]password=")
+
+
+def make_store(config: Config) -> Store:
+    """A store that is not open yet. Raises ConfigError."""
+    settings = config.store
+    if settings.url is None:
+        return SqliteStore(config.state_dir)
+    if _PASSWORD.search(settings.url):
+        raise ConfigError("[store] url holds a password; put it into a file of mode 0600, named by password_file")
+    if (found := _DATABASES.get(settings.url.partition("://")[0])) is None:
+        raise ConfigError("[store] url must begin with postgresql:// or mongodb://; leave it out for SQLite")
+    extra, name = found
+    password = _password(settings.password_file) if settings.password_file else None
+    try:
+        kind = getattr(importlib.import_module(f"odyssey.state.shared.{extra}"), name)
+        return SharedStore(kind(settings.url, password, settings.timeout), settings)
+    except ImportError as error:
+        raise ConfigError(f"[store] url: {error}; install the extra: pip install 'odyssey-sdmi[{extra}]'") from error
+    except ValueError as error:
+        raise ConfigError(f"[store] url: {error}") from error
+
+
+def _password(path: Path) -> str:
+    try:
+        if path.stat().st_mode & 0o077:
+            raise ConfigError(f"[store] password_file: others may read {path}; run: chmod 600 {path}")
+        return path.read_text(encoding="utf-8").rstrip("\r\n")
+    except (OSError, UnicodeError) as error:
+        raise ConfigError(f"[store] password_file: {path} cannot be read: {error}") from error

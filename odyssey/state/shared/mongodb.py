@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The shared log in a MongoDB replica set.
+
+No transaction is used: that of an orchestrator that dies between two of its messages would lock the head for a minute
+(transactionLifetimeLimitSeconds). Instead the head document *is* the newest entry, and whoever replaces it files a
+copy first.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import pymongo
+from pymongo import ReadPreference, ReplaceOne, WriteConcern
+from pymongo.errors import PyMongoError
+from pymongo.read_concern import ReadConcern
+
+from odyssey.state.chain import AuditRow
+from odyssey.state.shared.database import BULK, AwayError, Database, Entry, Position, RefusedError
+
+_HEAD = {"_id": "head"}
+_PART = 4_000_000  # bytes of a snapshot in one document
+_LARGEST = 16_000_000  # a document may have 16 MiB
+
+
+class MongoDB(Database):
+    """Every write waits for the journals of a majority, and every read sees only such writes."""
+
+    KIND = "mongodb"
+
+    def __init__(self, url: str, password: str | None, timeout: float) -> None:
+        """Raises ValueError for a `url` that pymongo does not take, or that names no database."""
+        options: dict[str, Any] = {"appname": "odysseyd", "connect": False, "retryWrites": False}
+        options |= {} if password is None else {"password": password}
+        options |= {} if "tls=" in url or "ssl=" in url else {"tls": True}
+        try:
+            self._client = pymongo.AsyncMongoClient[dict[str, Any]](url, **options)
+            database = self._client.get_default_database(
+                read_preference=ReadPreference.PRIMARY, read_concern=ReadConcern("majority"),
+                write_concern=WriteConcern("majority", j=True),
+            )  # fmt: skip
+        except (PyMongoError, OSError) as error:
+            raise ValueError(str(error)) from error
+        self._entries, self._snapshots = database.odyssey_entry, database.odyssey_snapshot
+        self._audit = database.odyssey_audit
+        self._timeout = timeout
+
+    @contextlib.contextmanager
+    def _request(self, times: int = 1) -> Iterator[None]:
+        try:
+            with pymongo.timeout(times * self._timeout):
+                yield
+        except (PyMongoError, OSError) as error:
+            text = str(error).partition(", Timeout: ")[0].partition(", full error: ")[0]
+            if isinstance(error, pymongo.errors.BulkWriteError):
+                faults = error.details["writeErrors"] or error.details["writeConcernErrors"]
+                text = faults[0]["errmsg"]
+            raise AwayError(f"MongoDB: {text}") from error
+
+    async def create(self) -> None:
+        with self._request():
+            if await self._entries.find_one(_HEAD, {"n": True}) is None:
+                first = _document(Entry(0, "", "", "{}"))
+                await self._entries.update_one(_HEAD, {"$setOnInsert": first}, upsert=True)
+
+    async def _head(self, *fields: str) -> dict[str, Any]:
+        if (found := await self._entries.find_one(_HEAD, {"_id": False, **dict.fromkeys(fields, True)})) is None:
+            raise AwayError("MongoDB: the collection odyssey_entry has no head; is a dump being loaded?")
+        return found
+
+    async def head(self) -> Position:
+        with self._request():
+            return Position(**await self._head("n", "id"))
+
+    async def append(self, entry: Entry) -> bool:
+        new = _document(entry)
+        if len(new["body"]) > _LARGEST:
+            raise RefusedError(f"MongoDB: a commit of {len(new['body'])} bytes is too large for one document")
+        with self._request():
+            old = await self._head()
+            if old["id"] != entry.prev:
+                return False
+            await self._file_audit(_entry(old))
+            # In this order, with one wait for the majority.
+            result = await self._entries.bulk_write([
+                ReplaceOne({"_id": old["n"]}, old, upsert=True),
+                ReplaceOne({**_HEAD, "n": entry.n - 1, "id": entry.prev}, new),
+            ])  # fmt: skip
+        return result.matched_count + result.upserted_count == 2
+
+    async def _file_audit(self, entry: Entry) -> None:
+        rows = [ReplaceOne[Any]({"_id": row.n}, {"record": row.text}, upsert=True) for row in entry.audit]
+        if rows:
+            await self._audit.bulk_write(rows)
+
+    async def probe(self) -> None:
+        with self._request():
+            await self._entries.update_one(_HEAD, {"$inc": {"probes": 1}})
+
+    async def entries(self, first: int, limit: int) -> Sequence[Entry]:
+        with self._request(BULK):
+            head = await self._head()
+            filed = self._entries.find({"_id": {"$gte": first, "$lt": head["n"]}})
+            found = await filed.sort("_id").limit(limit).to_list()
+        return [_entry(one) for one in [*found, head][:limit] if one["n"] >= first]
+
+    async def save(self, position: Position, snapshot: bytes, kept: int) -> None:
+        if [entry.position for entry in await self.entries(position.n, 1)] != [position]:
+            return
+        parts = [snapshot[start : start + _PART] for start in range(0, len(snapshot), _PART)]
+        with self._request(BULK):
+            # In order, and counted down: a snapshot is whole when the part is there after which none is left.
+            await self._snapshots.insert_many(
+                {**position._asdict(), "left": len(parts) - number, "parts": len(parts), "body": part}
+                for number, part in enumerate(parts, 1)
+            )
+            await self._snapshots.delete_many({"n": {"$lt": position.n}})
+            await self._entries.delete_many({"_id": {"$lt": kept}})
+
+    async def load(self) -> tuple[Position, bytes] | None:
+        with self._request(BULK):
+            if (last := await self._snapshots.find_one({"left": 0}, {"body": False}, sort=[("n", -1)])) is None:
+                return None
+            parts = {part["left"]: part["body"] async for part in self._snapshots.find({"id": last["id"]})}
+        if len(parts) != last["parts"]:
+            raise AwayError(f"MongoDB: parts of snapshot {last['n']} are missing; a newer one may have replaced it")
+        return Position(last["n"], last["id"]), b"".join(parts[left] for left in sorted(parts, reverse=True))
+
+    async def audit(self, after: int, limit: int) -> Sequence[AuditRow]:
+        with self._request():
+            rows = {row.n: row.text for row in _entry(await self._head()).audit if row.n > after}
+            async for row in self._audit.find({"_id": {"$gt": after}}).sort("_id").limit(limit):
+                rows[row["_id"]] = str(row.get("record"))
+        return [AuditRow(*row) for row in sorted(rows.items())[:limit]]
+
+    async def forget_audit(self, last: int) -> None:
+        with self._request(BULK):
+            await self._audit.delete_many({"_id": {"$lte": last}})
+
+    async def close(self) -> None:
+        with contextlib.suppress(AwayError), self._request():
+            await self._client.close()
+
+
+def _document(entry: Entry) -> dict[str, Any]:
+    return {"n": entry.n, "id": entry.id, "prev": entry.prev, "body": zlib.compress(entry.body.encode(), 1)}
+
+
+def _entry(document: Mapping[str, Any]) -> Entry:
+    try:
+        body = zlib.decompress(document["body"]).decode()
+    except (zlib.error, TypeError):
+        body = ""  # whoever applies it names the damaged entry
+    return Entry(document["n"], document["id"], document["prev"], body)

@@ -1,0 +1,191 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The shared log in PostgreSQL 15 or later. Each request is one statement, and so one transaction."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict
+from psycopg.errors import DataError, Diagnostic, DiskFull, OutOfMemory, ProgramLimitExceeded
+
+from odyssey.state.chain import AuditRow
+from odyssey.state.shared.database import BULK, AwayError, Database, Entry, Position, RefusedError
+
+Rows = list[tuple[Any, ...]]
+_DEFAULTS = {
+    "sslmode": "verify-full", "target_session_attrs": "read-write", "application_name": "odysseyd",
+    "connect_timeout": 2, "tcp_user_timeout": 5000, "keepalives_idle": 2, "keepalives_interval": 1,
+    "client_encoding": "UTF8",
+}  # fmt: skip
+# A commit that waits for a replica keeps the head locked; without lock_timeout each further try would leave a process.
+_SESSION = """
+SELECT set_config('lock_timeout', %(timeout)s, false), set_config('client_min_messages', 'warning', false),
+    CASE WHEN current_setting('synchronous_commit') IN ('off', 'local')
+    THEN set_config('synchronous_commit', 'on', false) END
+"""
+# IF NOT EXISTS alone fails when two come at once.
+_CREATE = """
+SELECT pg_advisory_xact_lock(7420);
+CREATE TABLE IF NOT EXISTS odyssey_head (one boolean PRIMARY KEY CHECK (one), n bigint NOT NULL, id text NOT NULL);
+CREATE TABLE IF NOT EXISTS odyssey_entry (
+    n bigint PRIMARY KEY, id text NOT NULL, prev text NOT NULL, body text NOT NULL);
+CREATE TABLE IF NOT EXISTS odyssey_snapshot (n bigint PRIMARY KEY, id text NOT NULL, body bytea NOT NULL);
+CREATE TABLE IF NOT EXISTS odyssey_audit (n bigint PRIMARY KEY, record text NOT NULL);
+INSERT INTO odyssey_head VALUES (true, 0, '') ON CONFLICT DO NOTHING
+"""
+_APPEND = """
+WITH moved AS (UPDATE odyssey_head SET n = n + 1, id = %(id)s WHERE n = %(before)s AND id = %(prev)s RETURNING n),
+audited AS (
+    INSERT INTO odyssey_audit SELECT new.* FROM moved, unnest(%(numbers)b::bigint[], %(records)b::text[]) AS new
+    ON CONFLICT (n) DO UPDATE SET record = excluded.record)
+INSERT INTO odyssey_entry SELECT n, %(id)s, %(prev)s, %(body)s FROM moved RETURNING n
+"""
+_SAVE = """
+WITH saved AS (
+    INSERT INTO odyssey_snapshot SELECT n, id, %(body)s FROM odyssey_entry WHERE n = %(n)s AND id = %(id)s
+    ON CONFLICT DO NOTHING RETURNING n),
+older AS (DELETE FROM odyssey_snapshot WHERE n < (SELECT n FROM saved))
+DELETE FROM odyssey_entry WHERE n < %(kept)s AND EXISTS (SELECT FROM saved)
+"""
+
+
+class _Connection:
+    """One connection, made anew after any fault."""
+
+    def __init__(self, parameters: Mapping[str, Any], timeout: float, on_fault: Callable[[], None]) -> None:
+        self._on_fault = on_fault
+        self._cut = False
+        self._parameters = parameters
+        self._timeout = timeout
+        self._connection: psycopg.AsyncConnection | None = None
+        self._turn = asyncio.Lock()
+        self._doubt: str | None = None
+
+    async def run(self, statement: str, **values: object) -> Rows:
+        """The rows of a statement. Raises AwayError."""
+        async with self._turn:
+            try:
+                if self._connection is None or self._cut:
+                    await self.close()
+                    self._connection = await psycopg.AsyncConnection.connect(autocommit=True, **self._parameters)
+                    self._cut = False
+                    self._connection.add_notice_handler(self._notice)
+                    await self._bounded(self._connection, _SESSION, {"timeout": f"{self._timeout / 2:.3f}s"})
+                return await self._bounded(self._connection, statement, values)
+            except BaseException as error:
+                await self.close()
+                if isinstance(error, (psycopg.Error, OSError)):
+                    self._on_fault()
+                    raise _translated(error) from error
+                raise
+
+    async def _bounded(self, connection: psycopg.AsyncConnection, statement: str, values: Mapping[str, Any]) -> Rows:
+        """Cut the connection rather than cancel: psycopg would ask the server to, and wait for its answer."""
+        self._doubt = None
+        work = asyncio.create_task(connection.execute(statement, values or None))
+        try:
+            done, _ = await asyncio.wait([work], timeout=self._timeout)
+        finally:
+            if not work.done():
+                self.cut()
+                await asyncio.wait([work])
+            work.exception()
+        if not done:
+            raise TimeoutError(f"no answer within {self._timeout:g} s ([store] timeout); does it wait for a replica?")
+        cursor = work.result()
+        if self._doubt is not None:
+            raise AwayError(f"PostgreSQL: {self._doubt}")
+        return await cursor.fetchall() if cursor.rownumber is not None else []
+
+    def _notice(self, notice: Diagnostic) -> None:
+        # When somebody cancels the wait for the replica, the commit reports success, with a warning.
+        if notice.severity_nonlocalized == "WARNING":
+            self._doubt = notice.message_primary
+
+    def cut(self) -> None:
+        """Make the statement that runs fail now; the next one connects anew."""
+        self._cut = True
+        if (connection := self._connection) is not None and not connection.closed:
+            with contextlib.suppress(OSError), socket.socket(fileno=os.dup(connection.fileno())) as same:
+                same.shutdown(socket.SHUT_RDWR)
+
+    async def close(self) -> None:
+        """Close it without waiting for the server."""
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            await connection.close()
+
+
+def _translated(error: Exception) -> AwayError:
+    text = str(error)
+    if isinstance(error, psycopg.Error):
+        text = error.diag.message_primary or text.rpartition("All failures were:")[2]
+    text = f"PostgreSQL: {' '.join(text.split())}"
+    if isinstance(error, psycopg.errors.LockNotAvailable):
+        return AwayError(f"{text}: an earlier commit waits for a synchronous replica, or somebody locks odyssey_head")
+    refusals = (DiskFull, OutOfMemory, ProgramLimitExceeded, DataError)
+    # A server that panics over its write-ahead log may find the commit there when it is back.
+    certain = isinstance(error, refusals) and error.diag.severity_nonlocalized in ("ERROR", None)
+    return RefusedError(text) if certain else AwayError(text)
+
+
+class Postgres(Database):
+    """Two connections: no snapshot and no reader of the audit log holds up a commit."""
+
+    KIND = "postgresql"
+
+    def __init__(self, url: str, password: str | None, timeout: float) -> None:
+        """Raises ValueError for a `url` that libpq does not take."""
+        try:
+            parameters = {**_DEFAULTS, **conninfo_to_dict(url, password=password)}
+        except psycopg.Error as error:
+            raise ValueError(str(error).strip()) from error
+        self._bulk = _Connection(parameters, BULK * timeout, lambda: None)
+        self._quick = _Connection(parameters, timeout, self._bulk.cut)  # neither stays with a server that has gone
+
+    async def create(self) -> None:
+        if await self._quick.run("SELECT 1 WHERE to_regclass('odyssey_head') IS NULL"):
+            await self._quick.run(_CREATE)
+
+    async def head(self) -> Position:
+        if not (rows := await self._quick.run("SELECT n, id FROM odyssey_head")):
+            raise AwayError("PostgreSQL: the table odyssey_head is empty; is a dump being loaded?")
+        return Position(*rows[0])
+
+    async def append(self, entry: Entry) -> bool:
+        audit = entry.audit
+        return bool(await self._quick.run(
+            _APPEND, before=entry.n - 1, id=entry.id, prev=entry.prev, body=entry.body,
+            numbers=[row.n for row in audit] or None, records=[row.text for row in audit] or None,
+        ))  # fmt: skip
+
+    async def probe(self) -> None:
+        await self._quick.run("UPDATE odyssey_head SET n = n")
+
+    async def entries(self, first: int, limit: int) -> Sequence[Entry]:
+        query = "SELECT n, id, prev, body FROM odyssey_entry WHERE n >= %(first)s ORDER BY n LIMIT %(limit)s"
+        return [Entry(*row) for row in await self._bulk.run(query, first=first, limit=limit)]
+
+    async def save(self, position: Position, snapshot: bytes, kept: int) -> None:
+        await self._bulk.run(_SAVE, n=position.n, id=position.id, body=snapshot, kept=kept)
+
+    async def load(self) -> tuple[Position, bytes] | None:
+        rows = await self._bulk.run("SELECT n, id, body FROM odyssey_snapshot ORDER BY n DESC LIMIT 1")
+        return next(((Position(n, name), body) for n, name, body in rows), None)
+
+    async def audit(self, after: int, limit: int) -> Sequence[AuditRow]:
+        query = "SELECT n, record FROM odyssey_audit WHERE n > %(after)s ORDER BY n LIMIT %(limit)s"
+        return [AuditRow(*row) for row in await self._bulk.run(query, after=after, limit=limit)]
+
+    async def forget_audit(self, last: int) -> None:
+        await self._bulk.run("DELETE FROM odyssey_audit WHERE n <= %(last)s", last=last)
+
+    async def close(self) -> None:
+        await self._quick.close()
+        await self._bulk.close()

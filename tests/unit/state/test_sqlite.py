@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What only SQLite has; tests/integration/test_stores.py has what every store promises."""
+
+from __future__ import annotations
+
+import sqlite3
+from pathlib import Path
+
+import pytest
+
+from odyssey.state.sqlite import SqliteStore
+from odyssey.state.store import Holder, Set, StoreError, StoreUnusableError
+from rdmp.events import NewEvent
+
+
+async def test_events_of_the_version_before_have_no_publisher(tmp_path: Path) -> None:
+    (tmp_path / "state").mkdir()
+    with sqlite3.connect(tmp_path / "state/odyssey.db") as old:
+        old.execute("CREATE TABLE event (idx INTEGER PRIMARY KEY AUTOINCREMENT, time TEXT, topic TEXT, data TEXT)")
+        old.execute("INSERT INTO event (time, topic, data) VALUES ('now', 't', '{}')")
+    store = SqliteStore(tmp_path / "state")
+    await store.open()
+    await store.commit(None, [NewEvent("t", {}, "now", "agent/h1"), NewEvent("t", {}, "now")])
+    assert [event.publisher for event in await store.read(0, 9)] == [None, "agent/h1", "orchestrator"]
+    await store.close()
+
+
+@pytest.mark.parametrize("work", ["_commit", "_raise_epoch", "_trim", "_list"])
+async def test_a_full_disk_is_told_with_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, work: str) -> None:
+    def full(*_: object) -> None:
+        raise sqlite3.OperationalError("database or disk is full")
+
+    store = SqliteStore(tmp_path / "state")
+    await store.open()
+    with monkeypatch.context() as patched, pytest.raises(StoreError, match=r"odyssey\.db: cannot be used") as caught:
+        patched.setattr(f"odyssey.state.sqlite.{work}", full)
+        await store.commit(Set("a", {"x": 1}))
+        await store.acquire(Holder("one"))
+        await store.trim(1, "now")
+        await store.list("")
+    assert not isinstance(caught.value, StoreUnusableError), "there may be room later"
+    await store.commit(Set("a", {"x": 1}))
+    await store.close()
+
+
+async def test_a_damaged_store_is_no_matter_of_another_try(tmp_path: Path) -> None:
+    store = SqliteStore(tmp_path)
+    await store.open()
+    await store.commit(None, [Set(f"node/{number}", {"text": "x" * 900}) for number in range(100)])
+    await store.close()
+    path = tmp_path / "odyssey.db"
+    whole = path.read_bytes()
+    no_json, no_text = (whole.replace(b'{"text"', wrong) for wrong in (b'{"text#', b'{"tex\xff"'))
+    for damaged in (no_json, no_text, whole[:4096] + b"\xff" * (len(whole) - 4096), b"no database" * 1000):
+        path.write_bytes(damaged)
+        with pytest.raises(StoreUnusableError, match="is damaged") as caught:
+            await _read_all(tmp_path)
+        assert "xxx" not in str(caught.value), "a document may be long"
+
+
+async def _read_all(folder: Path) -> None:
+    store = SqliteStore(folder)
+    try:
+        await store.open()
+        await store.list("")
+    finally:
+        await store.close()
+
+
+async def test_a_store_of_a_newer_schema_is_refused(tmp_path: Path) -> None:
+    store = SqliteStore(tmp_path)
+    await store.open()
+    await store.close()
+    with sqlite3.connect(tmp_path / "odyssey.db") as connection:
+        connection.execute("UPDATE meta SET value = '99' WHERE name = 'schema'")
+    again = SqliteStore(tmp_path)
+    with pytest.raises(StoreError, match="schema version 99"):
+        await again.open()
+    await again.close()
+
+
+async def test_the_files_are_readable_by_the_owner_alone(tmp_path: Path) -> None:
+    store = SqliteStore(tmp_path / "state")
+    await store.open()
+    assert (tmp_path / "state").stat().st_mode & 0o777 == 0o700
+    assert (tmp_path / "state" / "odyssey.db").stat().st_mode & 0o777 == 0o600
+    await store.close()
