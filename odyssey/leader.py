@@ -41,6 +41,7 @@ from odyssey.orchestrator.steps import StepRunner
 from odyssey.process import Process, Work, spawn
 from odyssey.security.ca import CertificateAuthority
 from odyssey.security.enrol import EnrolServer, enrol_context
+from odyssey.security.revocation import Revocations
 from odyssey.security.tokens import JoinTokens
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.eventlog import StoreEventLog
@@ -71,6 +72,7 @@ class Leader:
         self.decisions = StoreDecisionLog(store, self.view)
         self.events = StoreEventLog(store)
         self.calls = CallBook(store)
+        self.revocations = Revocations(store)
 
     async def start(self, stack: contextlib.AsyncExitStack) -> None:
         """Take up what the leader before left, and serve until `stack` is closed."""
@@ -88,6 +90,7 @@ class Leader:
 
     async def _load(self) -> None:
         await self.decisions.load()
+        await self.revocations.load()
         for call_id in await self.calls.interrupt():
             _log.warning("call %s was cut off by a restart; repeat it with the same id to take it up again", call_id)
 

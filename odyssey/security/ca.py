@@ -4,17 +4,19 @@
 Every certificate carries one name that counts: the URI `odyssey://<cluster>/<role>/<name>` in its subject
 alternative name. Who asks for a certificate never chooses that name: the caller of `sign` does, from a token.
 
-The signing key is any `ec.EllipticCurvePrivateKey`. Today it comes from a file; a key in a PKCS#11 token is a
-subclass whose `sign` asks the token, and nothing here changes.
+A CA is a folder: `ca.pem`, and either its key in `ca.key` or, in `ca.uri`, where that is in a PKCS#11 token.
 """
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import datetime
 import hashlib
 import ipaddress
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,6 +26,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from odyssey.security.hsm import SIGN_SECONDS, HsmError, HsmKey, KeyUri
 from rdmp.files import PRIVATE_FILE, PUBLIC_FILE, make_private_directory, write_together
 from rdmp.roles import ROLES
 
@@ -36,6 +39,11 @@ PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 
 CA_CERTIFICATE_FILE = "ca.pem"
 CA_KEY_FILE = "ca.key"
+CA_URI_FILE = "ca.uri"
+TURN_SECONDS = SIGN_SECONDS + 1
+"""How long a signature of a token may take, with the wait for those before it."""
+_HSM_THREAD = ThreadPoolExecutor(1, "hsm")
+"""One at a time, so that a wrong PIN is tried once; and a token that hangs holds no thread that others need."""
 
 _CLUSTER = re.compile(r"[a-z][a-z0-9-]{0,30}")
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
@@ -44,6 +52,18 @@ _CA_URI = re.compile(r"odyssey://([a-z][a-z0-9-]{0,30})")
 
 class CaError(Exception):
     """The authority cannot be used, or what it was asked to sign is not acceptable."""
+
+
+class CaUnavailable(CaError):
+    """The token with the key does not sign now. The same request may succeed later."""
+
+
+@contextlib.contextmanager
+def _using_hsm() -> Iterator[None]:
+    try:
+        yield
+    except HsmError as error:
+        raise CaUnavailable(f"the CA's key cannot be used: {error}") from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,33 +87,38 @@ class CertificateAuthority:
         self.cluster = cluster_of(certificate)
 
     @classmethod
-    def create(cls, directory: Path, cluster: str) -> CertificateAuthority:
+    def create(cls, directory: Path, cluster: str, key_uri: str | None = None) -> CertificateAuthority:
         """Make a new authority for `cluster` and write `ca.pem` and `ca.key` (0600) into `directory`.
 
+        With `key_uri` the key is made in that token, and `ca.uri` takes the place of `ca.key`.
         Raises CaError if the name is malformed or an authority is there already; OSError if it cannot write.
         """
         if not _CLUSTER.fullmatch(cluster):
             raise CaError(f"cluster name {cluster!r} is not allowed: it must match {_CLUSTER.pattern}")
-        for name in (CA_KEY_FILE, CA_CERTIFICATE_FILE):
+        for name in (CA_KEY_FILE, CA_URI_FILE, CA_CERTIFICATE_FILE):
             if (directory / name).exists():
                 raise CaError(
                     f"{directory / name} exists: a new CA would make every certificate of the old one useless; "
                     "move it away first if that is what you want"
                 )
-        key = ec.generate_private_key(ec.SECP256R1())
-        authority = cls(_self_signed(key, cluster), key)
         make_private_directory(directory)
-        write_together(
-            directory,
-            {CA_KEY_FILE: (_key_pem(key), PRIVATE_FILE), CA_CERTIFICATE_FILE: (authority.pem, PUBLIC_FILE)},
-        )
+        with _using_hsm():
+            key = ec.generate_private_key(ec.SECP256R1()) if key_uri is None else HsmKey.generate(KeyUri.parse(key_uri))
+            authority = cls(_self_signed(key, cluster), key)
+        name, content = (CA_KEY_FILE, _key_pem(key)) if key_uri is None else (CA_URI_FILE, f"{key_uri}\n".encode())
+        write_together(directory, {name: (content, PRIVATE_FILE), CA_CERTIFICATE_FILE: (authority.pem, PUBLIC_FILE)})
         return authority
 
     @classmethod
-    def load(cls, directory: Path) -> CertificateAuthority:
-        """Read the authority that `create` wrote. Raises CaError that says which file is wrong and why."""
+    def load(cls, directory: Path, *, attended: bool = False) -> CertificateAuthority:
+        """Read the authority that `create` wrote. Raises CaError that says which file is wrong and why.
+
+        A token is not asked before something is signed; `attended` is that of `HsmKey`.
+        """
         certificate_file, key_file = directory / CA_CERTIFICATE_FILE, directory / CA_KEY_FILE
         try:
+            if (directory / CA_URI_FILE).exists():
+                key_file = directory / CA_URI_FILE
             mode = key_file.stat().st_mode & 0o777
             certificate_pem, key_pem = certificate_file.read_bytes(), key_file.read_bytes()
         except OSError as error:
@@ -102,8 +127,13 @@ class CertificateAuthority:
             raise CaError(f"{key_file} has mode {mode:04o}, others can read it: chmod 0600 {key_file}")
         try:
             certificate = x509.load_pem_x509_certificate(certificate_pem)
-            key = serialization.load_pem_private_key(key_pem, password=None)
-        except (ValueError, TypeError) as error:
+            public = certificate.public_key()
+            key = (
+                HsmKey(KeyUri.parse(key_pem.decode().strip()), public, attended=attended)
+                if key_file.name == CA_URI_FILE and isinstance(public, ec.EllipticCurvePublicKey)
+                else serialization.load_pem_private_key(key_pem, password=None)
+            )
+        except (ValueError, TypeError, HsmError) as error:
             raise CaError(f"{certificate_file} or {key_file} is damaged: {error}") from error
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise CaError(f"{key_file} holds no elliptic curve key")
@@ -123,6 +153,16 @@ class CertificateAuthority:
     def fingerprint(self) -> str:
         """SHA-256 of the authority's certificate in DER, as 64 lower-case hexadecimal digits."""
         return hashlib.sha256(self._certificate.public_bytes(serialization.Encoding.DER)).hexdigest()
+
+    @property
+    def key_uri(self) -> str | None:
+        """Token and name of the key; None if it is in a file."""
+        return str(self._key.uri) if isinstance(self._key, HsmKey) else None
+
+    def check(self) -> None:
+        """Sign something of no worth. Raises CaUnavailable."""
+        with _using_hsm():
+            self._key.sign(b"odysseyctl ca check", ec.ECDSA(hashes.SHA256()))
 
     def issue(
         self, role: str, name: str, directory: Path, *, hosts: Iterable[str] = (), use_rsa: bool = False
@@ -157,6 +197,17 @@ class CertificateAuthority:
         """
         return self._certify(checked_request_key(csr_pem), role, name, (), series)
 
+    async def signed(self, csr_pem: bytes, role: str, name: str, *, series: str = "") -> bytes:
+        """`sign` for an event loop, which does not wait for a token. Raises CaError, CaUnavailable among them."""
+        if self.key_uri is None:
+            return self.sign(csr_pem, role, name, series=series)
+        try:
+            async with asyncio.timeout(TURN_SECONDS):
+                return await asyncio.wrap_future(_HSM_THREAD.submit(self.sign, csr_pem, role, name, series=series))
+        except TimeoutError:
+            raise CaUnavailable(f"the CA's key {self.key_uri} was busy for {TURN_SECONDS:g} s; try again") from None
+
+    @_using_hsm()
     def _certify(self, public_key: PublicKey, role: str, name: str, hosts: Iterable[str], series: str = "") -> bytes:
         """The certificate of `public_key` for `role`/`name`, PEM."""
         uri = subject_uri(self.cluster, role, name)

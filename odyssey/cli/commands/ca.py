@@ -11,6 +11,7 @@ import click
 from odyssey.cli.app import App, Group
 from odyssey.cli.exits import Exit, Failure
 from odyssey.security.ca import CaError, CertificateAuthority
+from odyssey.security.hsm import EXAMPLE
 from rdmp.roles import ROLES
 
 DEFAULT_DIRECTORY = "/etc/odyssey/ca"
@@ -33,15 +34,17 @@ def ca() -> None:
 
 @ca.command()
 @click.option("--cluster", required=True, help="The cluster's name; it stands in every certificate.")
+@click.option("--key", "key_uri", metavar="URI", help=f"Make the key in a PKCS#11 token, such as '{EXAMPLE}'.")
 @_directory
-def init(app: App, cluster: str, directory: Path) -> None:
+def init(app: App, cluster: str, key_uri: str | None, directory: Path) -> None:
     """Make the CA of a new cluster. Whoever can read its key (mode 0600) can be anybody."""
     try:
-        authority = CertificateAuthority.create(directory, cluster)
+        authority = CertificateAuthority.create(directory, cluster, key_uri)
     except (CaError, OSError) as error:
         raise Failure(str(error), Exit.REFUSED) from error
     _show(app, authority, directory)
-    app.out.note(f"Keep {directory / 'ca.key'} safe, and a copy of it elsewhere.")
+    if key_uri is None:
+        app.out.note(f"Keep {directory / 'ca.key'} safe, and a copy of it elsewhere.")
 
 
 @ca.command()
@@ -49,6 +52,19 @@ def init(app: App, cluster: str, directory: Path) -> None:
 def show(app: App, directory: Path) -> None:
     """Show the CA: cluster, fingerprint, lifetime."""
     _show(app, _load(directory), directory)
+
+
+@ca.command()
+@_directory
+def check(app: App, directory: Path) -> None:
+    """Try whether the CA's key signs: its token is there, takes the PIN and has the right key."""
+    authority = _load(directory)
+    try:
+        authority.check()
+    except CaError as error:
+        raise Failure(str(error), Exit.REFUSED) from error
+    _show(app, authority, directory)
+    app.out.note("The key signs.")
 
 
 @ca.command()
@@ -74,7 +90,7 @@ def issue(
 
 def _load(directory: Path) -> CertificateAuthority:
     try:
-        return CertificateAuthority.load(directory)
+        return CertificateAuthority.load(directory, attended=True)
     except CaError as error:
         raise Failure(str(error), Exit.REFUSED) from error
 
@@ -86,6 +102,7 @@ def _show(app: App, authority: CertificateAuthority, directory: Path) -> None:
         "notBefore": authority.certificate.not_valid_before_utc.isoformat(),
         "notAfter": authority.certificate.not_valid_after_utc.isoformat(),
         "directory": str(directory),
+        "key": authority.key_uri or str(directory / "ca.key"),
     }
     if app.out.json:
         app.out.data(facts)

@@ -1,0 +1,163 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""A P-256 key in a PKCS#11 token, named by a URI (RFC 7512).
+
+Each use is a process of its own (`hsm_worker`). A vendor's library that hangs or crashes takes only that one with it,
+and no session is kept that a pulled card could spoil. Certificates are signed rarely enough for that.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import json
+import subprocess
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NoReturn
+from urllib.parse import unquote_to_bytes
+
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+SIGN_SECONDS = 8.0
+GENERATE_SECONDS = 120.0
+KILL_SECONDS = 1.0
+"""How long a killed worker is waited for: one that hangs in a driver does not end."""
+EXAMPLE = "pkcs11:token=odyssey;object=odyssey-ca?module-path=/usr/lib/LIBRARY.so&pin-source=file:/etc/odyssey/ca.pin"
+_PATH = ("token", "serial", "manufacturer", "model", "object", "id", "type")
+_QUERY = ("module-path", "pin-source")
+
+_refused: dict[str, int] = {}
+"""By URI, when the file was written whose PIN the token refused. It outlives a key, which may be loaded anew."""
+
+
+class HsmError(Exception):
+    """The token cannot be used; the text says why, and never holds the PIN."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeyUri:
+    """Where a key is. `attributes` choose token and key; that called `id` is in hexadecimal digits."""
+
+    text: str
+    attributes: Mapping[str, str]
+    module: Path
+    pin_file: Path
+
+    @classmethod
+    def parse(cls, text: str) -> KeyUri:
+        """Read a URI that names key, library and the file with the PIN. Raises HsmError."""
+        path, _, query = text.removeprefix("pkcs11:").partition("?")
+        if not text.startswith("pkcs11:"):
+            raise HsmError(f"this is no PKCS#11 URI; one looks like {EXAMPLE}")
+        attributes, asked = _attributes(path, ";", _PATH), _attributes(query, "&", _QUERY)
+        if attributes.pop("type", "private") != "private" or not attributes.keys() & {"object", "id"}:
+            raise HsmError(f"the PKCS#11 URI must name a private key by object or id, as {EXAMPLE}")
+        module, pin_file = (Path(asked.get(name, "").removeprefix("file:")) for name in _QUERY)
+        if not (module.is_absolute() and pin_file.is_absolute()):
+            raise HsmError(f"the PKCS#11 URI needs module-path and pin-source with absolute paths, as {EXAMPLE}")
+        return cls(text, attributes, module, pin_file)
+
+    def __str__(self) -> str:
+        return self.text.partition("?")[0]
+
+
+def _attributes(text: str, separator: str, known: tuple[str, ...]) -> dict[str, str]:
+    found: dict[str, str] = {}
+    for name, _, value in (part.partition("=") for part in text.split(separator) if part):
+        if name not in known or name in found:
+            raise HsmError(f"the PKCS#11 URI has {name!r} where these may stand, each once: {', '.join(known)}")
+        raw = unquote_to_bytes(value)
+        found[name] = raw.hex() if name == "id" else raw.decode(errors="replace")
+    return found
+
+
+class HsmKey(ec.EllipticCurvePrivateKey):
+    """Signs by asking the token, which nothing else touches."""
+
+    def __init__(self, uri: KeyUri, public: ec.EllipticCurvePublicKey, *, attended: bool = False) -> None:
+        """`attended`: a person waits, so the PIN is tried although the token has counted a wrong one."""
+        self.uri = uri
+        self._public = public
+        self._attended = attended
+
+    @classmethod
+    def generate(cls, uri: KeyUri) -> HsmKey:
+        """Have the token make a key that it never gives away. Raises HsmError, also if one of that name is there."""
+        public = serialization.load_der_public_key(_ask(uri, None, GENERATE_SECONDS, attended=True))
+        assert isinstance(public, ec.EllipticCurvePublicKey)
+        return cls(uri, public, attended=True)
+
+    def sign(self, data: Any, signature_algorithm: ec.EllipticCurveSignatureAlgorithm) -> bytes:
+        """ECDSA with SHA-256; blocks for at most SIGN_SECONDS. Raises HsmError."""
+        signature = _ask(self.uri, hashlib.sha256(data).hexdigest(), SIGN_SECONDS, attended=self._attended)
+        try:
+            self._public.verify(signature, data, signature_algorithm)
+        except InvalidSignature:
+            raise HsmError(f"{self.uri} is not the key of the CA certificate; is it the right token?") from None
+        return signature
+
+    def public_key(self) -> ec.EllipticCurvePublicKey:
+        return self._public
+
+    @property
+    def curve(self) -> ec.EllipticCurve:
+        return self._public.curve
+
+    @property
+    def key_size(self) -> int:
+        return self._public.key_size
+
+    def _stays(self, *_: Any, **__: Any) -> NoReturn:
+        raise HsmError(f"{self.uri} does not leave its token")
+
+    exchange = private_numbers = private_bytes = __copy__ = __deepcopy__ = _stays
+
+
+def _ask(uri: KeyUri, digest: str | None, seconds: float, *, attended: bool) -> bytes:
+    """The signature of a digest; without one, the public half of a new key. Both in DER."""
+    pin, written = _pin(uri.pin_file)
+    if _refused.get(uri.text) != written:
+        insist = attended or _refused.pop(uri.text, None) is not None  # somebody has just corrected the file
+        request = {"module": str(uri.module), "attributes": uri.attributes, "pin": pin, "insist": insist}
+        answer = _work({**request, "digest": digest}, seconds)
+        if "result" in answer:
+            return bytes.fromhex(answer["result"])
+        if "error" in answer:
+            raise HsmError(f"{uri}: {answer['error']}")
+        _refused[uri.text] = written
+    raise HsmError(f"{uri}: the PIN in {uri.pin_file} is wrong; write the right one there, a few wrong ones lock it")
+
+
+def _pin(file: Path) -> tuple[str, int]:
+    try:
+        facts, pin = file.stat(), file.read_text(encoding="utf-8").rstrip("\r\n")
+    except OSError as error:
+        raise HsmError(f"cannot read the PIN of the token: {error}") from error
+    except UnicodeError:
+        pin = ""
+    if not pin or "\n" in pin:
+        raise HsmError(f"{file} must hold the PIN of the token, as one line")
+    if facts.st_mode & 0o077:
+        raise HsmError(f"others can read the PIN of the token: chmod 0600 {file}")
+    return pin, facts.st_mtime_ns
+
+
+def _work(request: Mapping[str, Any], seconds: float) -> Mapping[str, Any]:
+    """Run one worker. The PIN goes by a pipe, for everybody can read arguments."""
+    command = [sys.executable, "-P", str(Path(__file__).with_name("hsm_worker.py")), str(seconds + KILL_SECONDS)]
+    try:
+        worker = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    except OSError as error:
+        return {"error": f"cannot start the process that asks the token: {error}"}
+    try:
+        said, _ = worker.communicate(json.dumps(request).encode(), seconds)
+    except subprocess.TimeoutExpired:
+        worker.kill()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            worker.communicate(timeout=KILL_SECONDS)
+        return {"error": f"no answer within {seconds:g} s; look at the device and its daemon"}
+    return json.loads(said) if said else {"error": f"its library ended with status {worker.returncode}; see the log"}
