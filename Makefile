@@ -84,8 +84,9 @@ accept: setup-tests ## long scenarios that show from outside what is promised; O
 accept-list: setup ## the scenarios that `make accept` runs
 	@$(PY) -m tests.accept --list
 
-lab-up: setup ## three Docker hosts, two switches, all daemons
-	@$(PY) -m lab up
+lab-up: setup ## three Docker hosts, two switches, all daemons; STORE=postgresql or mongodb: three orchestrators on that database
+	@$(if $(filter postgresql,$(STORE)),.ci/install postgresql)
+	@$(PY) -m lab up $(if $(STORE),--store $(STORE))
 
 lab-down: setup ## stop the lab and forget its cluster; WIPE=1 removes images and logs too
 	@$(PY) -m lab down $(if $(WIPE),--wipe)

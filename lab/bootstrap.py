@@ -10,15 +10,20 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from lab import databases
 from lab.settings import (
     ENROL_PORT,
     EXCHANGE_PORT,
+    LEASE,
     MANAGEMENT_ADDRESS,
     METRICS_PORTS,
     OPENFLOW_PORT,
     RDMP_PORT,
+    SEVERAL,
+    SQLITE,
     Settings,
 )
+from lab.shell import LabError
 from odyssey.security.ca import CertificateAuthority
 
 SECRETS = {
@@ -29,8 +34,11 @@ SECRETS = {
 PASSWORD_BYTES = 24
 
 OPERATOR = "lab"
+DATABASE = "odyssey"
 
 Table = Mapping[str, Any]
+Changes = Mapping[str, Table | None]
+"""Keys by table that go over the lab's own configuration; None takes a key or a table away."""
 
 
 def ca_directory(settings: Settings) -> Path:
@@ -39,7 +47,7 @@ def ca_directory(settings: Settings) -> Path:
 
 
 def pki_directory(settings: Settings, name: str) -> Path:
-    """cert.pem, key.pem and ca.pem of `odysseyd`, `controller`, `operator`, `prometheus` or a switch."""
+    """cert.pem, key.pem and ca.pem of an orchestrator, `controller`, `operator`, `prometheus` or a switch."""
     return settings.directory / "pki" / name
 
 
@@ -53,14 +61,40 @@ def is_fresh(settings: Settings) -> bool:
     return not ca_directory(settings).exists()
 
 
+def store_of(settings: Settings) -> str:
+    """The store of the cluster that stands in a lab's directory; SQLite if there is none."""
+    file = settings.directory / "odysseyd" / "store"
+    return file.read_text(encoding="ascii") if file.exists() else SQLITE
+
+
+def config_file(settings: Settings, daemon: str) -> Path:
+    """The configuration file of an orchestrator, `controller` or `agent-HOST`."""
+    if daemon.startswith("agent-"):
+        return agent_directory(settings, daemon.removeprefix("agent-")) / "agent.toml"
+    return settings.directory / daemon / ("controller.toml" if daemon == "controller" else "odysseyd.toml")
+
+
+def configure(settings: Settings, daemon: str, changes: Changes) -> None:
+    """Change a daemon's configuration from its next start until the lab goes down, instead of earlier changes."""
+    _write(config_file(settings, daemon).with_name("changes.json"), json.dumps(changes))
+    _write_configs(settings)
+
+
 def prepare(settings: Settings) -> None:
     """Make the CA, certificates and secrets of a fresh lab; write all configuration files.
 
     The agents get no certificate here: they join with a token, as a newcomer does.
     """
+    if not is_fresh(settings) and (found := store_of(settings)) != settings.store:
+        raise LabError(f"the lab in {settings.directory} is on {found}, not {settings.store}: `make lab-down` first")
     if is_fresh(settings):
+        _write(settings.directory / "odysseyd" / "store", settings.store)
+        if settings.store != SQLITE:
+            settings.unix_socket.unlink(missing_ok=True)
+            settings.unix_socket.symlink_to(settings.socket_of(SEVERAL[0]))
         authority = CertificateAuthority.create(ca_directory(settings), settings.cluster)
-        authority.issue("orchestrator", "odysseyd", pki_directory(settings, "odysseyd"))
+        for name in settings.orchestrators:
+            authority.issue("orchestrator", name, pki_directory(settings, name))
         authority.issue("controller", "controller", pki_directory(settings, "controller"))
         authority.issue("operator", OPERATOR, pki_directory(settings, "operator"))
         authority.issue("monitor", "prometheus", pki_directory(settings, "prometheus"))
@@ -70,15 +104,34 @@ def prepare(settings: Settings) -> None:
             value = secrets.token_urlsafe(PASSWORD_BYTES)
             for host in settings.hosts:
                 _write_private(agent_directory(settings, host) / "secrets" / platform / name, value + "\n")
-    _write(settings.directory / "odysseyd" / "odysseyd.toml", toml(odysseyd_config(settings)))
-    _write(settings.directory / "controller" / "controller.toml", toml(controller_config(settings)))
-    for host in settings.hosts:
-        _write(agent_directory(settings, host) / "agent.toml", toml(agent_config(settings, host)))
+    _write_configs(settings)
+
+
+def _write_configs(settings: Settings) -> None:
+    configs = {
+        **{name: odysseyd_config(settings, name) for name in settings.orchestrators},
+        "controller": controller_config(settings),
+        **{f"agent-{host}": agent_config(settings, host) for host in settings.hosts},
+    }
+    for daemon, tables in configs.items():
+        file = config_file(settings, daemon)
+        kept = file.with_name("changes.json")
+        _write(file, toml(changed(tables, json.loads(kept.read_bytes()) if kept.exists() else {})))
+
+
+def changed(tables: Mapping[str, Table], changes: Changes) -> Mapping[str, Table]:
+    """A configuration with its changes."""
+    return {
+        name: {key: value for key, value in {**tables.get(name, {}), **table}.items() if value is not None}
+        for name, table in {**tables, **changes}.items()
+        if table is not None
+    }
 
 
 def forget(settings: Settings) -> None:
     """Remove the cluster: certificates, secrets, the daemons' and the switches' state. Logs stay."""
-    parts = [settings.directory / name for name in ("odysseyd", "controller", "pki", *settings.switches)]
+    names = ("odysseyd", *SEVERAL, "database", "controller", "pki", *settings.switches)
+    parts = [settings.directory / name for name in names]
     for part in [*parts, *(agent_directory(settings, host) for host in settings.hosts)]:
         if not part.exists():
             continue
@@ -89,19 +142,22 @@ def forget(settings: Settings) -> None:
                 entry.unlink()
 
 
-def odysseyd_config(settings: Settings) -> Mapping[str, Table]:
-    """Configuration of odysseyd; read by `odyssey.config`."""
+def odysseyd_config(settings: Settings, name: str) -> Mapping[str, Table]:
+    """Configuration of an orchestrator; read by `odyssey.config`."""
+    address, servers = settings.management_address(name), databases.of_lab(settings)
     return {
         "odysseyd": {
             "cluster": settings.cluster,
-            "state_dir": str(settings.directory / "odysseyd" / "state"),
-            "pki_dir": str(pki_directory(settings, "odysseyd")),
+            "name": name,
+            "state_dir": str(settings.directory / name / "state"),
+            "pki_dir": str(pki_directory(settings, name)),
             "ca_dir": str(ca_directory(settings)),
-            "unix_socket": str(settings.unix_socket),
-            "tls_listen": f"{MANAGEMENT_ADDRESS}:{RDMP_PORT}",
-            "enrol_listen": f"{MANAGEMENT_ADDRESS}:{ENROL_PORT}",
-            "metrics_listen": f"{MANAGEMENT_ADDRESS}:{METRICS_PORTS['odysseyd']}",
-        }
+            "unix_socket": str(settings.socket_of(name)),
+            "tls_listen": f"{address}:{RDMP_PORT}",
+            "enrol_listen": f"{address}:{ENROL_PORT}",
+            "metrics_listen": f"{address}:{METRICS_PORTS['odysseyd']}",
+        },
+        **({"store": {"url": servers.url(DATABASE), "lease": LEASE}} if servers else {}),
     }
 
 
@@ -109,7 +165,7 @@ def controller_config(settings: Settings) -> Mapping[str, Table]:
     """Configuration of the controller; read by `controller.config`."""
     return {
         "controller": {
-            "orchestrators": [f"tls:{MANAGEMENT_ADDRESS}:{RDMP_PORT}"],
+            "orchestrators": [f"tls:{server}" for server in settings.servers()],
             "state_dir": str(settings.directory / "controller" / "state"),
             "pki_dir": str(pki_directory(settings, "controller")),
             "openflow_listen": f"{MANAGEMENT_ADDRESS}:{OPENFLOW_PORT}",
@@ -123,7 +179,7 @@ def agent_config(settings: Settings, host: str) -> Mapping[str, Table]:
     directory = agent_directory(settings, host)
     return {
         "agent": {
-            "orchestrators": [f"tls:{MANAGEMENT_ADDRESS}:{RDMP_PORT}"],
+            "orchestrators": [f"tls:{server}" for server in settings.servers()],
             "docker": f"unix://{settings.docker_socket(host)}",
             "state_dir": str(directory / "state"),
             "run_dir": str(directory / "run"),
@@ -136,17 +192,26 @@ def agent_config(settings: Settings, host: str) -> Mapping[str, Table]:
 
 
 def toml(tables: Mapping[str, Table]) -> str:
-    """Tables of texts, numbers and lists of texts as TOML; JSON writes such values in the same way (TOML 1.0)."""
+    """Tables as TOML."""
     blocks = []
     for name, table in tables.items():
-        lines = [f"{key} = {json.dumps(value)}" for key, value in table.items()]
+        lines = [f"{key} = {_value(value)}" for key, value in table.items()]
         blocks.append("\n".join([f"[{name}]", *lines]))
     return "\n\n".join(blocks) + "\n"
 
 
+def _value(value: Any) -> str:
+    """JSON writes texts, numbers and truth values as TOML 1.0 does."""
+    if isinstance(value, Mapping):
+        return "{" + ", ".join(f"{json.dumps(key)} = {_value(one)}" for key, one in value.items()) + "}"
+    return f"[{', '.join(map(_value, value))}]" if isinstance(value, list) else json.dumps(value)
+
+
 def _write(file: Path, text: str) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
-    file.write_text(text, encoding="utf-8")
+    new = file.with_suffix(".new")  # a daemon may be reading the file
+    new.write_text(text, encoding="utf-8")
+    new.replace(file)
 
 
 def _write_private(file: Path, text: str) -> None:

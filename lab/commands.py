@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from lab.settings import STORES
 from odyssey.cli.app import App, output_option
 from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.table import Column
@@ -28,12 +29,13 @@ def lab() -> None:
 
 
 @lab.command()
+@click.option("--store", type=click.Choice(STORES), help="Default: sqlite. A database gets three orchestrators.")
 @output_option
 @click.pass_obj
-def up(app: App) -> None:
+def up(app: App, store: str | None) -> None:
     """Bring the lab up; what runs already stays as it is."""
     started = time.monotonic()
-    with _lab() as found:
+    with _lab(store) as found:
         found.up(app.out.note)
         directory = found.settings.directory
     took = time.monotonic() - started
@@ -88,12 +90,25 @@ def images(app: App, folder: Path) -> None:
         app.out.line(f"on all hosts: {', '.join(sorted(ids))}")
 
 
+@lab.command()
+@output_option
+@click.pass_obj
+def failover(app: App) -> None:
+    """Kill the primary of the lab's database and let a replica follow."""
+    with _lab() as found:
+        primary = found.fail_over()
+    if app.out.json:
+        app.out.data({"primary": primary})
+    else:
+        app.out.line(f"{primary} is the primary; `odysseyctl lab up` brings the old one back as a replica")
+
+
 @contextmanager
-def _lab() -> Iterator[Lab]:
+def _lab(store: str | None = None) -> Iterator[Lab]:
     """The lab of the environment; imported here because nothing else of odysseyctl needs it."""
     from lab import Lab, LabError
 
     try:
-        yield Lab()
+        yield Lab.found(store)
     except LabError as error:
         raise Failure(str(error), Exit.FAILED) from error

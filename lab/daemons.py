@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""The daemons of the lab: `odysseyd`, `controller` and one `agent-HOST` for each host."""
+"""The daemons of the lab: `odysseyd` (or `o1` to `o3`), `controller` and one `agent-HOST` for each host."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ import asyncio
 import signal
 import sys
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from lab import bootstrap, netns, processes
 from lab.processes import Process
-from lab.settings import ENROL_PORT, MANAGEMENT_ADDRESS, OPENFLOW_PORT, Settings
+from lab.settings import ENROL_PORT, OPENFLOW_PORT, RDMP_PORT, SEVERAL, Settings
 from lab.shell import LabError, run, tail, wait_until
 from rdmp.client import Client
 from rdmp.endpoints import Endpoint
@@ -39,6 +40,16 @@ TOKEN_LIFETIME = 600
 LISTENING = "0A"
 """State of a listening socket in /proc/net/tcp (proc(5), include/net/tcp_states.h)."""
 
+KEEPER = """
+while :; do
+  "$@" & echo $! > "$0.pid"
+  wait $!; code=$?; echo $code >> "$0.exits"
+  [ $code = 75 ] || exit
+  sleep 2
+done
+"""
+"""Starts a fenced orchestrator again as systemd/odysseyd.service does. One that was killed stays down, to be seen."""
+
 
 class Daemons:
     """All daemons of one lab."""
@@ -47,14 +58,16 @@ class Daemons:
         self._settings = settings
         agents = {f"agent-{host}": self._agent(host) for host in settings.hosts}
         self._processes: Mapping[str, Process] = {
-            "odysseyd": self._management("odysseyd", "odysseyd"),
+            **{name: self._management(name, "odysseyd") for name in settings.orchestrators},
             "controller": self._management("controller", "odyssey-controller"),
             **agents,
         }
+        self.environments: dict[str, Mapping[str, str]] = {}
+        """Variables that a daemon gets at its next starts."""
 
     @property
     def names(self) -> tuple[str, ...]:
-        """All daemons, odysseyd first."""
+        """All daemons, orchestrators first."""
         return tuple(self._processes)
 
     def log(self, name: str) -> Path:
@@ -68,29 +81,62 @@ class Daemons:
 
     def start(self, name: str) -> int:
         """Start a daemon unless it runs; return its process number. It may take a moment until it serves."""
-        return processes.start(self._process(name))
+        process = replace(self._process(name), environment=self.environments.get(name, {}))
+        if name not in SEVERAL:
+            return processes.start(process)
+        if self.pid(name) is None:
+            self._stop_keeper(name)
+            process.pidfile.write_bytes(b"")
+            processes.start(_keeper(process))
+            wait_until(lambda: bool(process.pidfile.read_bytes()), READY_TIMEOUT, f"{name} starts", process.log)
+        return int(process.pidfile.read_bytes())
+
+    def exits(self, name: str) -> list[int]:
+        """The exit codes with which one of several orchestrators has ended by itself so far."""
+        file = self._process(name).pidfile.with_suffix(".exits")
+        return [int(code) for code in file.read_bytes().split()] if file.exists() else []
+
+    def leaders(self) -> list[str]:
+        """The orchestrators that run and have their port open, which only a leader has."""
+        pids = {name: self.pid(name) for name in self._settings.orchestrators}
+        return [name for name, pid in pids.items() if pid and not processes.frozen(pid) and listens(pid, RDMP_PORT)]
+
+    def serving(self) -> str:
+        """The orchestrator to ask: the one that leads, else the first."""
+        first, *others = self._settings.orchestrators
+        return next(iter(self.leaders()), first) if others else first
 
     def stop(self, name: str, number: signal.Signals = signal.SIGTERM) -> None:
         """Signal a daemon and wait for its end; nothing if it does not run."""
+        self._stop_keeper(name)
         pid = self.pid(name)
         if pid is not None:
             processes.stop([(name, pid)], number=number)
 
     def stop_all(self) -> None:
         """End all daemons, agents and controller before odysseyd."""
+        for name in self._settings.orchestrators:
+            self._stop_keeper(name)
         running = [(name, pid) for name in reversed(self.names) if (pid := self.pid(name)) is not None]
         processes.stop(running)
 
     def wait_served(self, name: str) -> None:
-        """Wait until odysseyd answers, or the controller listens for switches. Raises LabError with the log's end."""
+        """Wait until an orchestrator answers, or the controller listens for switches. Raises LabError."""
         pid = self.pid(name)
 
         def ready() -> bool:
             if pid is None or not processes.alive(pid):
                 raise LabError(f"{name} ended at once{tail(self.log(name))}")
-            return self._answers() if name == "odysseyd" else listens(pid, OPENFLOW_PORT)
+            return listens(pid, OPENFLOW_PORT) if name == "controller" else self._answers(name)
 
         wait_until(ready, READY_TIMEOUT, f"{name} serves", self.log(name), poll=CALL_POLL)
+
+    def wait_led(self) -> None:
+        """Wait until an orchestrator leads and answers. Raises LabError with the end of a log."""
+        first, *others = self._settings.orchestrators
+        if others:
+            wait_until(lambda: bool(self.leaders()), READY_TIMEOUT, "a leader", self.log(first), poll=CALL_POLL)
+        self.wait_served(self.serving())
 
     def wait_connected(self) -> None:
         """Wait until the controller and all agents are connected to odysseyd. Raises LabError that says who is not."""
@@ -115,28 +161,36 @@ class Daemons:
         if (pki / "cert.pem").exists():
             return
         answer = self.call("token.create", {"role": "agent", "name": host, "ttl": TOKEN_LIFETIME})
-        server = f"{MANAGEMENT_ADDRESS}:{ENROL_PORT}"
+        server = f"{self._settings.management_address(self.serving())}:{ENROL_PORT}"
         arguments = ["join", "--server", server, "--name", host, "--token", "-", "--pki", str(pki)]
         command = [script("odyssey-agent"), *arguments]
         inside = netns.inside(self._settings.netns(host), command)
         run(inside, stdin=f"{answer['token']}\n", timeout=JOIN_TIMEOUT)
 
-    def call(self, method: str, params: Mapping[str, Any], timeout: float = CALL_TIMEOUT) -> Mapping[str, Any]:
-        """Ask odysseyd something over its Unix socket. Raises LabError with its words."""
+    def call(
+        self, method: str, params: Mapping[str, Any], timeout: float = CALL_TIMEOUT, *, at: str | None = None
+    ) -> Mapping[str, Any]:
+        """Ask the leader, or the orchestrator `at`, over its Unix socket. Raises LabError with its words."""
+        name = at or self.serving()
 
         async def ask() -> Mapping[str, Any]:
             async with Client() as client:
-                await client.connect(Endpoint("unix", path=str(self._settings.unix_socket)))
+                await client.connect(Endpoint("unix", path=str(self._settings.socket_of(name))))
                 return await client.call(method, params, timeout=timeout)
 
         try:
             return asyncio.run(ask())
         except (RpcError, OSError) as error:
-            raise LabError(f"odysseyd, {method}: {error}") from error
+            raise LabError(f"{name}, {method}: {error}") from error
 
-    def _answers(self) -> bool:
+    def _stop_keeper(self, name: str) -> None:
+        keeper = _keeper(self._process(name))
+        if (pid := processes.pid_of(keeper.pidfile, keeper.mark)) is not None:
+            processes.stop([(keeper.name, pid)])
+
+    def _answers(self, name: str) -> bool:
         try:
-            self.call("status", {}, timeout=5.0)
+            self.call("status", {}, timeout=5.0, at=name)
         except LabError:
             return False
         return True
@@ -148,9 +202,10 @@ class Daemons:
             raise LabError(f"there is no daemon {name}; there are {', '.join(self.names)}") from None
 
     def _management(self, name: str, program: str) -> Process:
-        """A daemon in the management namespace."""
-        directory = self._settings.directory / name
-        return self._daemon(name, directory, "mgmt", [program, "--config", str(directory / f"{name}.toml")])
+        """An orchestrator or the controller."""
+        config = bootstrap.config_file(self._settings, name)
+        place = name if name in SEVERAL else "mgmt"
+        return self._daemon(name, config.parent, place, [program, "--config", str(config)])
 
     def _agent(self, host: str) -> Process:
         directory = bootstrap.agent_directory(self._settings, host)
@@ -166,6 +221,14 @@ class Daemons:
             log=log or directory / f"{name}.log",
             mark=f"{directory}/",
         )
+
+
+def _keeper(process: Process) -> Process:
+    """`KEEPER` around a daemon; inside its namespace, so that it ends with the lab."""
+    split = process.argv.index("--") + 1
+    keep = ("sh", "-c", KEEPER, str(process.pidfile.with_suffix("")))
+    argv = (*process.argv[:split], *keep, *process.argv[split:])
+    return replace(process, name=f"keeper of {process.name}", argv=argv, pidfile=process.pidfile.with_suffix(".keeper"))
 
 
 def script(name: str) -> str:

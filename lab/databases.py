@@ -21,7 +21,7 @@ from typing import Any, ClassVar
 from lab import netns, processes
 from lab.processes import Process
 from lab.rootfs import FETCH_TIMEOUT, MICROMAMBA
-from lab.settings import DEFAULT_CACHE
+from lab.settings import DATABASE_PORTS, DEFAULT_CACHE, MANAGEMENT_ADDRESS, SQLITE, Settings
 from lab.shell import LabError, run, tail, wait_until
 
 READY_TIMEOUT = 120.0
@@ -146,6 +146,7 @@ class Servers(ABC):
 
     def _launch(self, member: int) -> int:
         self.thaw(member)
+        self.directory.chmod(0o700)  # its sockets let anybody in
         argv = self._argv(member) if self.namespace is None else netns.inside(self.namespace, self._argv(member))
         log = self.log(member)
         return processes.start(Process(log.stem, tuple(argv), log.with_suffix(".pid"), log, str(self.data(member))))
@@ -347,6 +348,14 @@ class MongoDB(Servers):
             "--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "256", "--quiet",
             *(f"--setParameter={parameter}" for parameter in parameters),
         ]  # fmt: skip
+
+
+def of_lab(settings: Settings) -> Servers | None:
+    """The servers of a lab's store; None for SQLite."""
+    if settings.store == SQLITE:
+        return None
+    where = settings.directory / "database", DATABASE_PORTS[settings.store], MANAGEMENT_ADDRESS, settings.netns("mgmt")
+    return MongoDB(*where, settings.cache) if settings.store == "mongodb" else PostgreSQL(*where)
 
 
 def mongod(cache: Path) -> Path:

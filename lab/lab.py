@@ -12,15 +12,15 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
 
-from lab import bootstrap, claim, netns, processes, topology
+from lab import bootstrap, claim, databases, netns, processes, topology
 from lab.daemons import ROOT, Daemons, script
 from lab.engines import Dockerd
 from lab.images import SOURCES, Images
-from lab.settings import MANAGEMENT_ADDRESS, Settings
+from lab.settings import MANAGEMENT_ADDRESS, SEVERAL, Settings
 from lab.shell import LabError, Progress, tail, unmount_below, wait_until
 from lab.switches import Switch
 
@@ -69,12 +69,21 @@ class Lab:
         self.engines: Mapping[str, Dockerd] = {host: Dockerd(self.settings, host) for host in self.settings.hosts}
         self.switches: Mapping[str, Switch] = {name: Switch(self.settings, name) for name in self.settings.switches}
         self.daemons = Daemons(self.settings)
+        self.database = databases.of_lab(self.settings)
 
-    def up(self, progress: Progress = silent, *, images: bool = True) -> None:
+    @classmethod
+    def found(cls, store: str | None = None) -> Lab:
+        """The lab of the environment, on the store that it has unless one is named."""
+        settings = Settings.from_environment()
+        return cls(replace(settings, store=store or bootstrap.store_of(settings)))
+
+    def up(
+        self, progress: Progress = silent, *, images: bool = True, prepare: Callable[[], None] | None = None
+    ) -> None:
         """Bring up everything, join the hosts and set the inventory; what runs already stays as it is.
 
-        With `images` the images of the shop example are built (once) and loaded too. Raises LabError that says what did
-        not come up and why.
+        With `images` the images of the shop example are built (once) and loaded too. `prepare` is called when all is
+        there but the database and the daemons. Raises LabError that says what did not come up and why.
         """
         with claim.locked(self.settings):
             fresh = bootstrap.is_fresh(self.settings)
@@ -82,6 +91,8 @@ class Lab:
             self._infrastructure(progress, with_controller=True)
             if fresh:  # an engine that was dead when the last cluster was forgotten still has its containers
                 _together(Dockerd.clear, self.engines.values())
+            if prepare is not None:
+                prepare()
             with ThreadPoolExecutor(max_workers=1) as beside:
                 loading = beside.submit(self.images, progress=progress) if images else None
                 self._cluster(progress, fresh=fresh)
@@ -125,11 +136,13 @@ class Lab:
         """Look at every part."""
         parts = [self._engine_status(engine) for engine in self.engines.values()]
         parts += [self._switch_status(switch) for switch in self.switches.values()]
+        if self.database is not None:
+            parts += [_database_status(self.database, member) for member in self.database.members]
         parts += [self._daemon_status(name) for name in self.daemons.names]
         return LabStatus(self.settings.directory, tuple(parts))
 
     def start_daemon(self, name: str) -> int:
-        """Start `odysseyd`, `controller` or `agent-HOST` unless it runs; return its process number.
+        """Start an orchestrator, `controller` or `agent-HOST` unless it runs; return its process number.
 
         It may take a moment until it serves: `wait_connected` waits for all.
         """
@@ -149,7 +162,7 @@ class Lab:
 
     def wait_connected(self) -> None:
         """Wait until odysseyd answers and all participants and switches are connected."""
-        self.daemons.wait_served("odysseyd")
+        self.daemons.wait_led()
         self.daemons.wait_connected()
         self._wait_switches()
 
@@ -190,6 +203,16 @@ class Lab:
         if not carrier:
             netns.delete(namespace)
 
+    def fail_over(self) -> str:
+        """Kill the database's primary; return the name of the next. `up` brings the old one back as a replica."""
+        if self.database is None:
+            raise LabError("this lab has no database servers: `make lab-down`, then `make lab-up STORE=postgresql`")
+        if not all(map(self.database.pid, self.database.members)):
+            raise LabError("a database server is down, so none could follow the primary: `make lab-up` first")
+        self.database.kill_primary()
+        self.database.promote()
+        return self.database.log(self.database.primary()).stem
+
     def _infrastructure(self, progress: Progress, *, with_controller: bool) -> None:
         """Namespaces, cables, engines and switches."""
         started = time.monotonic()
@@ -209,14 +232,20 @@ class Lab:
     def _cluster(self, progress: Progress, *, fresh: bool) -> None:
         """Start all daemons, join the hosts, connect the switches, set the inventory."""
         started = time.monotonic()
-        self.daemons.start("odysseyd")
+        if self.database is not None:
+            self.database.up()
+            progress(f"the database is up: {self.database.create(bootstrap.DATABASE)}")
+        first = self.settings.orchestrators[0]
+        self.daemons.start(first)
         self.daemons.start("controller")
-        self.daemons.wait_served("odysseyd")
-        progress("odysseyd serves")
+        self.daemons.wait_served(first)
+        self.daemons.wait_led()
+        progress(f"{self.daemons.serving()} serves")
         _together(self.daemons.join, self.settings.hosts)
         for name in self.daemons.names:
             self.daemons.start(name)
-        self.daemons.wait_served("controller")
+        for name in (*self.settings.orchestrators, "controller"):
+            self.daemons.wait_served(name)
         _together(lambda switch: switch.set_controller(), self.switches.values())
         self.daemons.wait_connected()
         self._wait_switches()
@@ -245,7 +274,7 @@ class Lab:
             switch.unplug(sorted(interface for namespace, interface in new if namespace == switch.netns))
         management = settings.netns("mgmt")
         netns.create_bridge(management, topology.BRIDGE, f"{MANAGEMENT_ADDRESS}/24")
-        for name in (*settings.hosts, *settings.switches):
+        for name in settings.machines:
             cable = topology.management(settings, name)
             netns.connect(cable)
             netns.join_bridge(cable.b, topology.BRIDGE)
@@ -257,6 +286,8 @@ class Lab:
 
     def _stop(self, progress: Progress) -> None:
         self.daemons.stop_all()
+        if self.database is not None:
+            self.database.down()
         progress("daemons are down")
         _together(_engine_down, self.engines.values())
         progress(f"Docker engines on {', '.join(self.engines)} are down")
@@ -268,11 +299,11 @@ class Lab:
 
     @property
     def _namespaces(self) -> tuple[str, ...]:
-        return (*self.settings.hosts, *self.settings.switches, "mgmt", "edge")
+        return (*self.settings.machines, "mgmt", "edge")
 
     def _clear_namespaces(self) -> None:
         """End whatever runs in the lab's namespaces and control groups, and remove them."""
-        for name in self._namespaces:
+        for name in dict.fromkeys((*SEVERAL, *self._namespaces)):  # whichever store the last cluster had
             namespace = self.settings.netns(name)
             processes.stop([(f"pid {pid} in {namespace}", pid) for pid in netns.processes(namespace)])
             netns.delete(namespace)
@@ -295,7 +326,13 @@ class Lab:
 
     def _daemon_status(self, name: str) -> Part:
         pid = self.daemons.pid(name)
-        return Part(name, pid is not None, f"log {self.daemons.log(name)}" if pid is None else f"pid {pid}")
+        leads = ", leads" if name in SEVERAL and name in self.daemons.leaders() else ""
+        return Part(name, pid is not None, f"log {self.daemons.log(name)}" if pid is None else f"pid {pid}{leads}")
+
+
+def _database_status(servers: databases.Servers, member: int) -> Part:
+    pid, log = servers.pid(member), servers.log(member)
+    return Part(log.stem, pid is not None, f"log {log}" if pid is None else f"pid {pid}, port {servers.ports[member]}")
 
 
 def _engine_down(engine: Dockerd) -> None:

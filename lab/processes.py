@@ -87,6 +87,14 @@ def alive(pid: int) -> bool:
         return False
 
 
+def frozen(pid: int) -> bool:
+    """Tell whether a process is stopped by a signal."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[0] == b"T"
+    except OSError:
+        return False
+
+
 def children(pid: int) -> list[int]:
     """The processes whose parent a process is."""
     found = []

@@ -23,6 +23,14 @@ ENROL_PORT = 7421
 EXCHANGE_PORT = 7422
 OPENFLOW_PORT = 6653
 METRICS_PORTS = {"odysseyd": 9463, "controller": 9464, "agent": 9465}
+DATABASE_PORTS = {"postgresql": (5432, 5433), "mongodb": (27017, 27018, 27019)}
+
+SQLITE = "sqlite"
+STORES = (SQLITE, *DATABASE_PORTS)
+SEVERAL = ("o1", "o2", "o3")
+"""The orchestrators of a lab on a database; each has a network namespace of its own."""
+LEASE = 3.0
+"""Seconds without a sign of life of the leader until another of them takes over."""
 
 DIRECTORY_LENGTH = 60
 """Characters: a socket's path may have 107 (unix(7)), and containerd's lies 42 below the lab's directory."""
@@ -43,8 +51,12 @@ class Settings:
     cluster: str = "lab"
     hosts: tuple[str, ...] = ("h1", "h2", "h3")
     switches: tuple[str, ...] = ("sw1", "sw2")
+    store: str = SQLITE
+    """One of `STORES`."""
 
     def __post_init__(self) -> None:
+        if self.store not in STORES:
+            raise LabError(f"there is no store {self.store!r}; there are {', '.join(STORES)}")
         if not _PREFIX.fullmatch(self.prefix):
             raise LabError(f"lab prefix {self.prefix!r} is not allowed: it must match {_PREFIX.pattern}")
         if not self.directory.is_absolute():
@@ -69,6 +81,20 @@ class Settings:
             settings = replace(settings, cache=Path(environment["ODYSSEY_CACHE"]))
         return settings
 
+    @property
+    def orchestrators(self) -> tuple[str, ...]:
+        """`odysseyd` on SQLite, `SEVERAL` on a database."""
+        return ("odysseyd",) if self.store == SQLITE else SEVERAL
+
+    @property
+    def machines(self) -> tuple[str, ...]:
+        """All that have a cable to the management bridge."""
+        return (*self.hosts, *self.switches, *(() if self.store == SQLITE else SEVERAL))
+
+    def servers(self, port: int = RDMP_PORT) -> tuple[str, ...]:
+        """`ADDRESS:PORT` of each orchestrator."""
+        return tuple(f"{self.management_address(name)}:{port}" for name in self.orchestrators)
+
     def netns(self, name: str) -> str:
         """The network namespace of a host, a switch, `mgmt` or `edge`."""
         return f"{self.prefix}-{name}"
@@ -78,7 +104,11 @@ class Settings:
         return self.hosts.index(host) + 1
 
     def management_address(self, name: str) -> str:
-        """The management address of a host (192.0.2.11 and up) or a switch (192.0.2.21 and up)."""
+        """The management address of a host (192.0.2.11 and up), a switch (21 and up) or an orchestrator."""
+        if name == "odysseyd":
+            return MANAGEMENT_ADDRESS
+        if name in SEVERAL:
+            return f"192.0.2.{31 + SEVERAL.index(name)}"
         if name in self.hosts:
             return f"192.0.2.{10 + self.host_number(name)}"
         return f"192.0.2.{21 + self.switches.index(name)}"
@@ -87,7 +117,11 @@ class Settings:
         """The Unix socket of a host's Docker engine."""
         return self.directory / host / "docker.sock"
 
+    def socket_of(self, orchestrator: str) -> Path:
+        """The Unix socket of one orchestrator."""
+        return self.directory / orchestrator / "odysseyd.sock"
+
     @property
     def unix_socket(self) -> Path:
-        """The Unix socket of odysseyd."""
-        return self.directory / "odysseyd" / "odysseyd.sock"
+        """The Unix socket at which odysseyctl looks first; of several orchestrators it leads to o1."""
+        return self.socket_of("odysseyd")

@@ -8,6 +8,7 @@ import asyncio
 import json
 import random
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 from lab import Lab, LabError
@@ -19,12 +20,12 @@ from tests.accept.scenario import Options, Report, Scenario, choose, find
 
 def carry_out(scenario: Scenario, options: Options) -> Report:
     """Run one scenario on a lab of its own."""
-    settings = Settings.from_environment()
+    settings = replace(Settings.from_environment(), store=scenario.store)
     with only_user(settings):
         lab = Lab(settings)
         lab.down()
         try:
-            lab.up(_tell)
+            lab.up(_tell, prepare=lambda: scenario.prepare(lab, options))
             return asyncio.run(scenario.run(lab, options, _tell))
         except (WorldError, LabError) as error:
             return Report({"seed": options.seed}, (str(error),))

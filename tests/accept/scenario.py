@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
 from lab import Lab
+from lab.settings import SQLITE
 from tests.accept import scenarios
 
 Note = Callable[[str], None]
@@ -39,6 +40,11 @@ class Scenario(ABC):
     name: ClassVar[str]
     """That of its family, or the family's with a number: `living-1`."""
     title: ClassVar[str]
+    store: ClassVar[str] = SQLITE
+    """That of its lab."""
+
+    def prepare(self, lab: Lab, options: Options) -> None:  # noqa: B027
+        """Change what has to be changed before the first start: the CA is there, no daemon runs."""
 
     @abstractmethod
     async def run(self, lab: Lab, options: Options, note: Note) -> Report:

@@ -180,6 +180,10 @@ class FakeLab:
     def __init__(self) -> None:
         self.settings = Settings()
 
+    @classmethod
+    def found(cls, _store: str | None) -> FakeLab:
+        return cls()
+
     def up(self, progress: Any) -> None:
         progress("switches are up")
         self.done.append("up")
