@@ -3,11 +3,16 @@
 
 from __future__ import annotations
 
+import argparse
 import contextlib
+import functools
 import logging
 from collections.abc import AsyncIterator
+from pathlib import Path
 
+from odyssey.api.export import Export
 from odyssey.config import Config
+from odyssey.importing import import_file
 from odyssey.leader import Leader
 from odyssey.process import Process, spawn
 from odyssey.security.ca import CaError
@@ -28,7 +33,12 @@ _log = logging.getLogger("odysseyd")
 def main() -> None:
     """Entry point of `odysseyd`."""
     unusable = (StoreUnusableError, LeaseHeldError, CaError)
-    daemon.main("odysseyd", "Odyssey's orchestrator daemon.", Config, _run, unusable, (StoreError,))
+    parser = argparse.ArgumentParser(prog="odysseyd", description="Odyssey's orchestrator daemon.")
+    daemon.config_option(parser, Config)
+    parser.add_argument("--import", dest="file", type=Path, help="write this backup into the empty store, and end")
+    given = parser.parse_args()
+    with daemon.exits("odysseyd", unusable, (StoreError,)):
+        daemon.start(given.config, Config, _run if given.file is None else functools.partial(import_file, given.file))
 
 
 async def _run(config: Config) -> None:
@@ -63,6 +73,8 @@ async def running(config: Config) -> AsyncIterator[Hub]:
 async def _equip(process: Process, stack: contextlib.AsyncExitStack) -> None:
     """Start what leader and standby have alike; the store is open."""
     config = process.config
+    process.parts.append(Export(process.store, config.cluster))
+    spawn(stack, process.backups.run)
     process.contexts.extend(await stack.enter_async_context(serving(config, process.figures, process.posts)))
     spawn(stack, OwnCertificate(pki_files(config.pki_dir), process.contexts).watch)
 

@@ -43,8 +43,10 @@ from odyssey.security.ca import CertificateAuthority
 from odyssey.security.enrol import EnrolServer, enrol_context
 from odyssey.security.revocation import Revocations
 from odyssey.security.tokens import JoinTokens
+from odyssey.state.backup import require_whole
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.eventlog import StoreEventLog
+from odyssey.state.migrations import migrate
 from odyssey.state.retention import Retention
 from odyssey.state.tokens import TokenStore
 from odyssey.state.view import StateView
@@ -89,6 +91,8 @@ class Leader:
         spawn(stack, *self.works)
 
     async def _load(self) -> None:
+        require_whole(self.store)
+        await migrate(self.store, self.process.backups, self.config.name)
         await self.decisions.load()
         await self.revocations.load()
         for call_id in await self.calls.interrupt():

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import itertools
 import ssl
 from collections.abc import Callable, Coroutine, Iterable
@@ -14,13 +15,14 @@ from typing import Any
 from prometheus_client import Metric
 
 from odyssey.config import Config
+from odyssey.state.backups import Backups
 from odyssey.state.store import Store
 from rdmp.metrics_server import Ask, Post
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Process:
     """Lives from the opening of the store to the stop. Parts add themselves to its lists."""
 
@@ -33,6 +35,11 @@ class Process:
     """Webhooks at the metrics port, by path."""
     contexts: list[ssl.SSLContext] = field(default_factory=list)
     """Those that show our certificate."""
+
+    @functools.cached_property
+    def backups(self) -> Backups:
+        """Those that it writes by itself."""
+        return Backups(self.store, self.config.cluster, self.config.state_dir, self.config.store.backups)
 
     async def figures(self) -> Iterable[Metric]:
         """All metrics."""

@@ -17,7 +17,7 @@ from typing import Any
 from odyssey.state.chain import Account, AuditHead, AuditRow
 from rdmp.events import Event, NewEvent
 
-SCHEMA_VERSION = 1
+SCHEMA_VERSION = 2
 RESTORED = "restored"
 """Key of the document that stands while the store may know less than the members do."""
 EPOCH_LEAP = 1024

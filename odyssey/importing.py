@@ -1,0 +1,30 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""`odysseyd --import FILE`."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+
+from odyssey.config import Config
+from odyssey.state.backup import BackupError, read, restore
+from odyssey.state.opening import make_store
+
+
+async def import_file(path: Path, config: Config) -> None:
+    """Check a backup whole, then write it into the configured store. Raises StoreError."""
+    folder = config.state_dir
+    if folder.exists() and folder.stat().st_uid != os.geteuid():
+        raise BackupError(f"run the import as the owner of {folder}, or odysseyd could not use the files that it makes")
+    backup = read(path.absolute())
+    async with contextlib.AsyncExitStack() as stack:
+        store = make_store(config)
+        stack.push_async_callback(store.close)
+        await store.open()
+        await restore(store, backup, config.cluster, config.name, 2 * (config.store.lease + config.store.timeout))
+    contents = backup.contents
+    print(
+        f"imported the backup of {backup.time[:19]}Z: {len(contents.documents)} documents, {len(contents.events)} "
+        f"events, {len(backup.audit)} audit records; start odysseyd, then: odysseyctl store compare"
+    )
