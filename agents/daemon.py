@@ -82,7 +82,7 @@ async def run(config: Config) -> None:
         driver = DockerDriver(
             engine, owner, config.state_dir, secrets, stop_grace=config.limits.stop_grace, policy=config.workload
         )
-        exchange = Exchange(member.identity, member.files, config.exchange)
+        exchange = Exchange(member.identity, member.files, config.exchange, member.revoked)
         images = Images(engine, owner, exchange, secrets, config.state_dir)
         participant = AgentParticipant(
             driver, owner.host, member.publish, vault, config.limits, images, driver.copies(exchange), sources

@@ -24,7 +24,9 @@ from typing import Any, TypeVar
 from urllib.parse import quote, unquote
 
 from rdmp.guard import GuardedHandler, GuardedServer
-from rdmp.tls import Identity, IdentityError, TlsFiles, peer_identity
+from rdmp.revocation import Revoked
+from rdmp.rpc import RpcError
+from rdmp.tls import Identity, IdentityError, TlsFiles, peer_certificate, peer_identity
 
 T = TypeVar("T")
 Tell = Callable[[Mapping[str, Any]], Awaitable[None]]
@@ -149,11 +151,12 @@ class Transfer:
 class Exchange:
     """This agent's end: what it offers, and how it gets what others have."""
 
-    def __init__(self, me: Identity, files: TlsFiles, limits: ExchangeLimits) -> None:
+    def __init__(self, me: Identity, files: TlsFiles, limits: ExchangeLimits, revoked: Revoked | None = None) -> None:
         self.limits = limits
         self.context = files.server_context()
         self._me = me
         self._files = files
+        self._revoked = revoked or Revoked()
         self._shelves: dict[str, Shelf] = {}
         self._server: _Server | None = None
         self._threads: dict[str, ThreadPoolExecutor] = {}
@@ -171,6 +174,7 @@ class Exchange:
             where = f"{address[0]}:{address[1]}"
             _log.error("cannot listen on %s, so other hosts get nothing from here: %s ([agent] listen)", where, error)
             return
+        self._server.revoked = self._revoked
         self._server.stock(self._shelves, self.limits)
         self._server.secure(self.context, self._me.cluster, ("agent",))
         threading.Thread(target=self._server.serve_forever, name="exchange", daemon=True).start()
@@ -238,7 +242,7 @@ class Exchange:
         )
         try:
             connection.connect()
-            _require_host(connection.sock, Identity(self._me.cluster, "agent", source.host))
+            _require_host(connection.sock, Identity(self._me.cluster, "agent", source.host), self._revoked)
             transfer.watch(connection.sock)
             _patient(connection.sock, self.limits.silence)
             connection.request("GET", quote(path, safe="/:"), headers=upgrade)
@@ -253,10 +257,14 @@ class Exchange:
             connection.close()
 
 
-def _require_host(connection: ssl.SSLSocket, expected: Identity) -> None:
+def _require_host(connection: ssl.SSLSocket, expected: Identity, revoked: Revoked) -> None:
     found = peer_identity(connection)
     if found != expected:
         raise IdentityError(f"there is {found}, not {expected}")
+    try:
+        revoked.check(peer_certificate(connection))
+    except RpcError as error:
+        raise IdentityError(error.message) from error
 
 
 def _parts(answer: HTTPResponse) -> Generator[bytes, None, None]:

@@ -16,6 +16,7 @@ from odyssey.importing import import_file
 from odyssey.leader import Leader
 from odyssey.process import Process, spawn
 from odyssey.security.ca import CaError
+from odyssey.security.revocation import Revocations
 from odyssey.state.sqlite import SqliteStore
 from odyssey.state.store import Holder, LeaseHeldError, StoreError, StoreUnusableError
 from rdmp import daemon
@@ -63,7 +64,7 @@ async def running(config: Config) -> AsyncIterator[Hub]:
         store = SqliteStore(config.state_dir)
         await store.open()
         stack.push_async_callback(store.close)
-        process = Process(config, store)
+        process = Process(config, store, Revocations(store))
         await _equip(process, stack)
         leader = Leader(process, await store.acquire(Holder(config.name)))
         await leader.start(stack)
@@ -75,7 +76,10 @@ async def _equip(process: Process, stack: contextlib.AsyncExitStack) -> None:
     config = process.config
     process.parts.append(Export(process.store, config.cluster))
     spawn(stack, process.backups.run)
-    process.contexts.extend(await stack.enter_async_context(serving(config, process.figures, process.posts)))
+    await process.revocations.load()
+    spawn(stack, process.revocations.follow)
+    metrics = serving(config, process.figures, process.posts, process.revocations)
+    process.contexts.extend(await stack.enter_async_context(metrics))
     spawn(stack, OwnCertificate(pki_files(config.pki_dir), process.contexts).watch)
 
 

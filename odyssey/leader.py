@@ -7,6 +7,7 @@ import contextlib
 import functools
 import logging
 
+from odyssey.api.access import Access
 from odyssey.api.alarms import Alarms
 from odyssey.api.alerts import Alerts
 from odyssey.api.bus import Bus
@@ -41,7 +42,7 @@ from odyssey.orchestrator.steps import StepRunner
 from odyssey.process import Process, Work, spawn
 from odyssey.security.ca import CertificateAuthority
 from odyssey.security.enrol import EnrolServer, enrol_context
-from odyssey.security.revocation import Revocations
+from odyssey.security.sessions import Sessions
 from odyssey.security.tokens import JoinTokens
 from odyssey.state.backup import require_whole
 from odyssey.state.decisions import StoreDecisionLog
@@ -74,7 +75,8 @@ class Leader:
         self.decisions = StoreDecisionLog(store, self.view)
         self.events = StoreEventLog(store)
         self.calls = CallBook(store)
-        self.revocations = Revocations(store)
+        self.revocations = process.revocations
+        self.sessions = Sessions(store)
 
     async def start(self, stack: contextlib.AsyncExitStack) -> None:
         """Take up what the leader before left, and serve until `stack` is closed."""
@@ -83,6 +85,7 @@ class Leader:
         stack.push_async_callback(self.hub.close)
         self._wire_engine()
         self._wire_answers()
+        self._wire_access()
         self._wire_security()
         self.api.open(self.parts, forwarding(self.questions), self.inside)
         _log.info("leading %s under epoch %d, state at index %d", self.config.cluster, self.epoch, self.view.index)
@@ -95,6 +98,7 @@ class Leader:
         await migrate(self.store, self.process.backups, self.config.name)
         await self.decisions.load()
         await self.revocations.load()
+        await self.sessions.load()
         for call_id in await self.calls.interrupt():
             _log.warning("call %s was cut off by a restart; repeat it with the same id to take it up again", call_id)
 
@@ -144,10 +148,17 @@ class Leader:
         self.process.metrics.append(Figures(view, questions, self.scaling, self.scaler).now)
         self.process.posts["/alerts"] = Alerts(self.scaling, hub).post
 
+    def _wire_access(self) -> None:
+        access = Access(self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store))
+        self.parts.append(access)
+        self.works += [access.notices.run, lambda: self.sessions.sweep(self.hub.identity.subject)]
+
     def _wire_security(self) -> None:
         config = self.config
         authority = self.authority = CertificateAuthority.load(config.ca_dir) if config.ca_dir else None
-        self.tokens = JoinTokens(TokenStore(self.store), config.cluster, authority.fingerprint) if authority else None
+        self.tokens = None if authority is None else JoinTokens(
+            TokenStore(self.store), config.cluster, authority.fingerprint, revoked=self.revocations
+        )
         self.parts.append(Joining(self.tokens, _address(config.enrol_listen)))
 
     async def _recover(self) -> None:

@@ -15,6 +15,7 @@ from typing import Any
 from prometheus_client import Metric
 
 from odyssey.config import Config
+from odyssey.security.revocation import Revocations
 from odyssey.state.backups import Backups
 from odyssey.state.store import Store
 from rdmp.metrics_server import Ask, Post
@@ -28,6 +29,7 @@ class Process:
 
     config: Config
     store: Store
+    revocations: Revocations
     parts: list[object] = field(default_factory=list)
     """Objects with `@answers` methods that a standby's socket answers too."""
     metrics: list[Ask] = field(default_factory=list)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from rdmp.enrolment import own_identity, pki_files
 from rdmp.process import FolderHeldError, log_to_stderr, notify, only_one, stop_signal
+from rdmp.revocation import Revoked
 from rdmp.settings import ConfigError, MemberSettings, Settings, load
 from rdmp.tls import IdentityError
 
@@ -78,6 +79,7 @@ class Member:
     def __init__(self, config: MemberSettings, role: str) -> None:
         self.identity = own_identity(config.pki_dir, role)
         self.files = pki_files(config.pki_dir)
+        self.revoked = Revoked()
         self._config = config
         self._stop = stop_signal()
 
@@ -96,7 +98,7 @@ class Member:
         """
         from rdmp.metrics_server import serving  # commands such as `join` start without
 
-        async with serving(self._config, metrics) as more:
+        async with serving(self._config, metrics, revoked=self.revoked) as more:
             await self._take_part(participant, work, [*contexts, *more])
 
     async def _take_part(
@@ -109,6 +111,7 @@ class Member:
         runner = self._runner = ParticipantRunner(
             participant, journal, self.identity, config.orchestrators, self.files, config.rdmp, contexts=contexts
         )
+        runner.revoked = self.revoked
         running = asyncio.create_task(runner.run(), name="runner")
         others = [asyncio.create_task(self._stop.wait(), name="stop"), asyncio.create_task(work, name="work")]
         done, _ = await asyncio.wait([running, *others], return_when=asyncio.FIRST_COMPLETED)

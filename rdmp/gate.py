@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from rdmp.messages import MIN_MESSAGE_BYTES, PROTOCOL_OLDEST, PROTOCOL_VERSION, Hello
 from rdmp.roles import name_fault
@@ -19,7 +19,7 @@ REVIEW_SECONDS = 1.0
 Check = Callable[[Caller], Caller]
 """Returns a caller that has a certificate, with its groups if it knows them, or raises RpcError to refuse it.
 
-It runs at each review for every connection, so it answers from memory.
+It runs at each call, and at each review for every connection, so it answers from memory.
 """
 
 
@@ -33,13 +33,18 @@ class Gate:
         self._clock = clock
         self._connections: Counter[Identity] = Counter()
         self._shut_out: dict[Identity, tuple[float, Certificate]] = {}  # when it last came with one that is not good
+        self._refused: dict[str, tuple[float, str]] = {}  # by subject: when a check last refused it, and why
 
     def check(self, caller: Caller) -> Caller:
         """Return the caller as it counts now; raises RpcError if it does not. Those without TLS always count."""
         if (certificate := caller.certificate) is None:
             return caller
-        for check in self.checks:
-            caller = check(caller)
+        try:
+            for check in self.checks:
+                caller = check(caller)
+        except RpcError as error:
+            self._refused[caller.subject] = self._clock(), error.message
+            raise
         if self._clock() >= certificate.ends:  # not its beginning: a clock that is set back ends no connection
             self._check_time(certificate)
         return caller
@@ -49,6 +54,7 @@ class Gate:
         caller, identity = self.check(Caller.of(certificate, address)), certificate.identity
         self._check_time(certificate)
         self._shut_out.pop(identity, None)
+        self._refused.pop(identity.subject, None)
         if self._connections[identity] >= self._limit:
             text = f"{identity} has {self._limit} connections already ([rdmp] connections_per_certificate)"
             raise RpcError("too_many_connections", text)
@@ -66,6 +72,11 @@ class Gate:
         since = self._clock() - SHUT_OUT_SECONDS
         self._shut_out = {who: one for who, one in self._shut_out.items() if one[0] >= since}
         return [certificate for _, certificate in self._shut_out.values()]
+
+    def refused(self) -> Mapping[str, str]:
+        """Return, by subject, why one of ``checks`` refuses those who still try to connect."""
+        since = self._clock() - SHUT_OUT_SECONDS
+        return {subject: why for subject, (when, why) in self._refused.items() if when >= since}
 
     def _check_time(self, certificate: Certificate) -> None:
         if (fault := certificate.fault(self._clock())) is not None:

@@ -15,7 +15,9 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from socketserver import ThreadingMixIn
 from typing import Any, ClassVar
 
-from rdmp.tls import Identity, IdentityError, peer_identity
+from rdmp.revocation import Revoked
+from rdmp.rpc import RpcError
+from rdmp.tls import Identity, IdentityError, peer_certificate, peer_identity
 
 _log = logging.getLogger(__name__)
 
@@ -23,7 +25,7 @@ _log = logging.getLogger(__name__)
 class GuardedServer(ThreadingMixIn, HTTPServer):
     """An HTTP server that serves at most `most` requests at once, each with `seconds` for what is waited for.
 
-    After `secure` it speaks TLS with peers of one cluster and certain roles only.
+    After `secure` it speaks TLS with peers of one cluster and certain roles only, who are not in `revoked`.
     """
 
     daemon_threads = True
@@ -37,6 +39,7 @@ class GuardedServer(ThreadingMixIn, HTTPServer):
         self._context: ssl.SSLContext | None = None
         self._cluster = ""
         self._roles: Collection[str] = ()
+        self.revoked = Revoked()
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         super().__init__(address, handler)
 
@@ -76,7 +79,8 @@ class GuardedServer(ThreadingMixIn, HTTPServer):
         connection.do_handshake()
         try:
             identity = peer_identity(connection)
-        except IdentityError as error:
+            self.revoked.check(peer_certificate(connection))
+        except (IdentityError, RpcError) as error:
             raise PermissionError(str(error)) from error
         if identity.cluster != self._cluster or identity.role not in self._roles:
             allowed = " or ".join(sorted(self._roles))

@@ -368,13 +368,13 @@ class Hub(SessionOwner):
         """Answer a call of a peer."""
         identity = self._sessions[session].identity
         assert identity is not None
-        return await self._handler.call(identity, method, params, progress)
+        return await self._handler.call(self.gate.check(identity), method, params, progress)
 
     async def session_stream(self, session: Session, method: str, params: Json, stream: Stream) -> Json:
         """Answer a call of a peer that opened a stream."""
         identity = self._sessions[session].identity
         assert identity is not None
-        return await self._handler.stream(identity, method, params, stream)
+        return await self._handler.stream(self.gate.check(identity), method, params, stream)
 
     def _send_to(self, name: str, message: Message) -> None:
         if (session := self._participants.get(name)) is not None:

@@ -30,6 +30,7 @@ from prometheus_client.registry import Collector
 from rdmp.enrolment import pki_files
 from rdmp.frames import FrameError, parse
 from rdmp.guard import GuardedHandler, GuardedServer
+from rdmp.revocation import Revoked
 from rdmp.settings import ConfigError, Settings
 from rdmp.tls import Identity, how_to_get
 
@@ -55,7 +56,7 @@ class MetricsError(ConfigError):
 
 @contextlib.asynccontextmanager
 async def serving(
-    config: Settings, ask: Ask | None = None, posts: Mapping[str, Post] | None = None
+    config: Settings, ask: Ask | None = None, posts: Mapping[str, Post] | None = None, revoked: Revoked | None = None
 ) -> AsyncIterator[list[ssl.SSLContext]]:
     """Serve what every daemon tells of itself, and what ``ask`` gives, if the settings have ``metrics_listen``.
 
@@ -79,7 +80,7 @@ async def serving(
 
     context = files.server_context()
     server = MetricsServer(everything, files.identity().cluster, context, posts)
-    port = server.start(*config.metrics_listen)
+    port = server.start(*config.metrics_listen, revoked)
     _log.info("metrics on %s:%d", config.metrics_listen[0], port)
     try:
         yield [context]
@@ -114,7 +115,7 @@ class MetricsServer(Collector):
         self._context = context
         self._server: _Server | None = None
 
-    def start(self, host: str, port: int) -> int:
+    def start(self, host: str, port: int, revoked: Revoked | None = None) -> int:
         """Listen, in a thread; returns the port.  Raises OSError, and MetricsError if ``host`` is no IP address."""
         try:
             address = ipaddress.ip_address(host)
@@ -126,6 +127,7 @@ class MetricsServer(Collector):
         except OSError as error:
             raise OSError(f"metrics_listen: cannot listen on {host}:{port}: {error.strerror}") from error
         self._server.owner = self
+        self._server.revoked = revoked or Revoked()
         if not address.is_loopback:
             self._server.secure(self._context, self._cluster, READERS | {"publisher"})
         threading.Thread(target=self._server.serve_forever, args=(STOP_SECONDS,), name="metrics", daemon=True).start()

@@ -28,6 +28,7 @@ ROLES: Mapping[str, Role] = {
     "controller": Role(participates=True, named="many"),
     "netconf": Role(participates=True, named="one"),
     "operator": Role(),
+    "user": Role(joins=False),  # a person who has signed in: counts only with a session
     "publisher": Role(),
     "monitor": Role(joins=False),  # reads metrics, and nothing else
     "switch": Role(joins=False),

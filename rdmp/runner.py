@@ -40,6 +40,7 @@ from rdmp.participant_table import (
     Write,
 )
 from rdmp.results import storable
+from rdmp.revocation import Revoked
 from rdmp.rpc import PeerAbsent, ProgressSender, RpcError, check_call
 from rdmp.session import Session
 from rdmp.streams import Stream
@@ -67,6 +68,8 @@ class ParticipantRunner:
         """``contexts`` are those of servers with the same certificate: when it is renewed they show the new one."""
         self.identity = identity
         self.limits = limits or Limits()
+        self.revoked = Revoked()
+        """Takes what the orchestrator tells of revocations."""
         self._participant = participant
         self._journal = Journal(journal) if isinstance(journal, Path) else journal
         self._core = ParticipantCore((), Meta(), self.limits)
@@ -172,11 +175,14 @@ class ParticipantRunner:
 
     async def answer(self, method: str, params: Json, progress: ProgressSender) -> Json:
         """Answer a call of an orchestrator; ``vitals`` needs nobody but this process (bytes of the journal's disk)."""
-        if method not in ("observe", "status", "vitals"):
+        if method not in ("observe", "status", "vitals", "revoked"):
             return await self._participant.call(method, params, progress)
         check_call("participant-methods", method, params)
         if method == "observe":
             return await self._participant.observe()
+        if method == "revoked":
+            self.revoked.replace(params["revocations"])
+            return {}
         if method == "vitals":
             disk = shutil.disk_usage(self._journal.path.parent)
             return {"disk": {"path": str(self._journal.path.parent), "free": disk.free, "size": disk.total}}

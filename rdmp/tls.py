@@ -139,6 +139,8 @@ def how_to_get(role: str, name: str = "NAME", folder: str = "DIR") -> str:
     """Return which command gets the certificate of a role."""
     if role == "ca":
         return "`odysseyctl ca init` makes a new one, and then everybody needs a new certificate"
+    if role == "user":
+        return "sign in again"
     if role in JOINING_ROLES:
         option = "" if role == "agent" else f" --role {role}"
         return f"`odysseyctl host join {name}{option}` prints the command that fetches one"

@@ -115,6 +115,7 @@ class Alarms:
         return Sight(
             time.time(), dict(self._view.documents), connected=connected, left=self._hub.left(),
             fenced=self._hub.fenced(), epoch=self._hub.epoch, agents=agents, vitals=vitals,
+            refused=self._hub.gate.refused(),
             fabric=fabric, cables=await self._cables(fabric, agents), controllers=self._leading(), netconf=netconf,
             transactions=self._bus.unfinished(), held=held, certificates=self._certificates.known(),
             waits=self._decider.waits, blind=self._scaler.blind(), frozen=self._decider.frozen,

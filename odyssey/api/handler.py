@@ -68,7 +68,7 @@ class Joining:
             raise RpcError("no_ca", "this orchestrator holds no CA ([odysseyd] ca_dir), so nobody can join by it")
         role, name = asked.params["role"], asked.params["name"]
         try:
-            token = await self._tokens.create(role, name, asked.params.get("ttl", DEFAULT_LIFETIME))
+            token = await self._tokens.create(role, name, asked.params.get("ttl", DEFAULT_LIFETIME), asked.peer.subject)
         except TokenRefused as error:
             raise RpcError("invalid", str(error)) from error
         _log.info("%s made a join token for %s/%s", asked.peer, role, name)

@@ -10,6 +10,10 @@ from typing import Any, Protocol
 
 from rdmp.roles import ROLES
 from rdmp.rpc import RpcError
+from rdmp.tls import Caller
+
+_GROUP = "group"
+_KINDS = (*ROLES, _GROUP)
 
 
 class Subject(Protocol):
@@ -59,15 +63,21 @@ class Allowance:
 
 @dataclass(frozen=True, slots=True)
 class AccessRole:
-    """A named set of allowances and the subjects (`<role>/<name>` patterns) that hold it."""
+    """A named set of allowances and the subjects (patterns of `<role>/<name>` or `group/<name>`) that hold it."""
 
     name: str
     subjects: tuple[str, ...]
     allow: tuple[Allowance, ...] = field(default=())
 
     def held_by(self, subject: Subject) -> bool:
-        """Whether `subject` has this role."""
-        return _matches(self.subjects, f"{subject.role}/{subject.name}")
+        """Whether `subject` has this role, itself or by one of its groups."""
+        groups = subject.groups if isinstance(subject, Caller) else ()
+        return self._names(subject.role, subject.name) or any(self._names(_GROUP, group) for group in groups)
+
+    def _names(self, kind: str, name: str) -> bool:
+        # Names of people and groups are chosen by a directory: `*/alice` or `*/*` must not let those in.
+        start = f"{kind}/" if kind in ("user", _GROUP) else ""
+        return _matches((one for one in self.subjects if one.startswith(start)), f"{kind}/{name}")
 
     @classmethod
     def from_document(cls, name: str, document: Mapping[str, Any]) -> AccessRole:
@@ -83,8 +93,8 @@ class AccessRole:
         for pattern in subjects:
             if "/" not in pattern:
                 raise ValueError(f"role {name}: subject {pattern!r} must look like operator/alice or operator/*")
-            if not fnmatch.filter(ROLES, pattern.partition("/")[0]):
-                raise ValueError(f"role {name}: subject {pattern!r} must begin with one of {', '.join(ROLES)}")
+            if not fnmatch.filter(_KINDS, pattern.partition("/")[0]):
+                raise ValueError(f"role {name}: subject {pattern!r} must begin with one of {', '.join(_KINDS)}")
         allow = document.get("allow")
         if not isinstance(allow, list) or not all(isinstance(entry, Mapping) for entry in allow):
             raise ValueError(f"role {name}: allow must be a list of objects")

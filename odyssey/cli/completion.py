@@ -67,6 +67,8 @@ _KINDS: Mapping[str, Callable[[Ask], Iterable[str]]] = {
     "switch": lambda ask: _inventory(ask)["fabric"].get("switches", {}),
     "volume": lambda ask: (f"{one['host']}/{one['volume']}" for one in ask("volume.list", {})["volumes"]),
     "image": lambda ask: (name for one in ask("image.list", {})["images"] for name in one["references"]),
+    "subject": lambda ask: (f"agent/{host}" for host in _KINDS["host"](ask)),
+    "session": lambda ask: (one[key] for one in ask("session.list", {})["sessions"] for key in ("id", "subject")),
     "secret": lambda ask: (one["secret"] for one in ask("secret.list", {})["secrets"]),
     "transaction": lambda ask: (one["id"] for one in ask("tx.list", {})["transactions"]),
 }

@@ -75,6 +75,8 @@ class Sight:
     """By network, a value that its thresholds lack."""
     frozen: str | None = None
     """Why nothing is moved at all."""
+    refused: Mapping[str, str] = field(default_factory=dict)
+    """Why the hub turns somebody away whose certificate has not ended, by `ROLE/NAME`."""
     certificates: Sequence[Certificate] = ()
     """Of odysseyd, its CA, and everybody who connects, also of those who are refused for it."""
 
@@ -153,7 +155,7 @@ class Sight:
     def shut_out(self, role: str, name: str) -> str | None:
         """Why the certificate of somebody is not good now, and what to do; None if it is, or is not known."""
         own = (one for one in self.certificates if (one.identity.role, one.identity.name) == (role, name))
-        return next((fault for one in own if (fault := one.fault(self.now)) is not None), None)
+        return self.refused.get(f"{role}/{name}") or next(filter(None, (one.fault(self.now) for one in own)), None)
 
     def seen(self, node: Json) -> Json:
         """What the agent of a node tells of it, empty if it tells nothing."""

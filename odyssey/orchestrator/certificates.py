@@ -27,10 +27,10 @@ class Certificates:
         self._told: dict[Identity, tuple[float, int]] = {}
 
     def known(self) -> tuple[Certificate, ...]:
-        """Each certificate once; operators are warned by odysseyctl, and come and go."""
+        """Each certificate once; people are warned by odysseyctl, and come and go."""
         shown = (peer.certificate for peer in self._hub.peers())
         found = [*self._own(), *(one for one in shown if one is not None), *self._hub.shut_out()]
-        return tuple({one.identity: one for one in found if one.identity.role != "operator"}.values())
+        return tuple({one.identity: one for one in found if one.identity.role not in ("operator", "user")}.values())
 
     def _own(self) -> Iterator[Certificate]:
         try:

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from odyssey.security.ca import CaError, CertificateAuthority
+from odyssey.security.ca import CaError, CaUnavailable, CertificateAuthority
 from odyssey.security.ratelimit import RateLimiter, rate_key
 from odyssey.security.tokens import JoinTokens, TokenRefused
 from rdmp.frames import Decoder, FrameError, encode
@@ -228,8 +228,11 @@ class EnrolServer:
         """Sign first, then use the token up, then hand out: a request that cannot be signed costs no token."""
         role, name = params["role"], params["name"]
         record = await self._tokens.check(params["token"], role, name)
+        series = self._tokens.series(record)
         try:
-            certificate = self._authority.sign(params["csr"].encode(), record.role, record.name)
+            certificate = await self._authority.signed(params["csr"].encode(), record.role, record.name, series=series)
+        except CaUnavailable as error:
+            raise EnrolRefused("ca_unavailable", f"{error}; the join token is still good") from error
         except CaError as error:
             raise EnrolRefused("request", f"{error}; the token is still good") from error
         await self._tokens.use(record, address)

@@ -1,67 +1,100 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Which certificates are revoked: the documents `revoked/<role>/<name>`.
-
-Each revocation draws a new *series* for its subject. odysseyd writes the current series into what it signs, and only
-that one is good. So no clock takes part, and a certificate that was being signed during the revocation is revoked too.
-A series is random, because a counter would repeat itself after a restore.
-
-`odysseyctl ca issue` works without the store and knows no series: its certificates are judged by when they were made.
-"""
+"""Revocations in the store, `revoked/<role>/<name>`, and their way to the members. See `rdmp.revocation`."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import asyncio
+import logging
+import math
+import secrets
+import time
+from collections.abc import Iterable, Mapping
+from typing import Any
 
 from odyssey.security.ca import CLOCK_SKEW
-from odyssey.state.store import Store
+from odyssey.state.audit import account
+from odyssey.state.store import Set, Step, Store, StoreError
+from rdmp.events import NewEvent
+from rdmp.hub import Hub
+from rdmp.moment import rfc3339
+from rdmp.revocation import Revoked
+from rdmp.roles import ROLES
 from rdmp.rpc import RpcError
 from rdmp.tls import Certificate
 
 PREFIX = "revoked/"
-FIRST_SERIES = "0"
-"""Of a subject that was never revoked."""
+LOOK_SECONDS = 1.0
+"""How often a standby reads them, and the leader looks for members that it has not told."""
+TELL_SECONDS = 2.0
+_log = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, slots=True)
-class Revocation:
-    """The newest revocation of a subject; `schemas/revocation.schema.json` explains the fields."""
-
-    subject: str
-    series: str
-    before: float
-    time: float
-    by: str
-    reason: str
-
-    def covers(self, certificate: Certificate) -> bool:
-        """Whether this certificate of the subject is revoked."""
-        return certificate.series != self.series if certificate.series else issued(certificate) <= self.before
-
-
-def issued(certificate: Certificate) -> float:
-    """When it was made by the clock of its maker, in whole seconds since 1970."""
-    return certificate.begins + CLOCK_SKEW.total_seconds()
-
-
-class Revocations:
-    """The leader's knowledge of them. It answers from memory."""
+class Revocations(Revoked):
+    """Those of the store."""
 
     def __init__(self, store: Store) -> None:
+        super().__init__()
         self._store = store
-        self._known: dict[str, Revocation] = {}
+        self._loading = asyncio.Lock()  # an older reading must not end after a newer one
 
     async def load(self) -> None:
-        """Read them, before anybody is served."""
-        self._known = {one.value["subject"]: Revocation(**one.value) for one in await self._store.list(PREFIX)}
+        """Read them. Raises StoreError."""
+        async with self._loading:
+            self.replace(one.value for one in await self._store.list(PREFIX))
 
-    def series(self, subject: str) -> str:
-        """The series of a certificate that `<role>/<name>` gets now for a token."""
-        return self._known[subject].series if subject in self._known else FIRST_SERIES
+    async def follow(self) -> None:
+        """Read them for ever."""
+        while True:
+            try:
+                await self.load()
+            except StoreError as error:
+                _log.debug("the revocations stay as they were: %s", error)
+            await asyncio.sleep(LOOK_SECONDS)
 
-    def check(self, certificate: Certificate) -> str:
-        """Return the series for the successor of a certificate. Raises RpcError if it is revoked."""
-        subject = certificate.identity.subject
-        if (found := self._known.get(subject)) is not None and found.covers(certificate):
-            text = f"the certificate of {certificate.identity} was revoked; {certificate.renewal}"
-            raise RpcError("certificate_revoked", text)
-        return self.series(subject)
+    def revoking(self, subject: str, seen: Iterable[Certificate], by: str, reason: str) -> list[Step]:
+        """The steps that revoke all certificates of `subject`; `load` follows their commit.
+
+        `seen` are some that it has shown: a machine whose clock is ahead may have made them.
+        """
+        now = time.time()
+        begun = max([now - CLOCK_SKEW.total_seconds(), *(one.begins for one in seen if not one.series)])
+        before = max(math.floor(begun) + 1, self.known.get(subject, {}).get("before", 0))
+        told = {"subject": subject, "by": by, "reason": reason, "series": secrets.token_hex(8), "before": before}
+        return [
+            Set(PREFIX + subject, {**told, "time": now}),
+            NewEvent("certificate.revoked", told, rfc3339(now)),
+            account(by, "ca.revoke", on=subject, text=reason),
+        ]
+
+
+class Notices:
+    """Tells participants what is revoked, for their own ports: when it changes, and when they connect."""
+
+    def __init__(self, hub: Hub, revoked: Revoked) -> None:
+        self._hub = hub
+        self._revoked = revoked
+        self._told: dict[str, tuple[float, Mapping[str, Any]]] = {}  # since when it was connected, and what it took
+
+    async def run(self) -> None:
+        """Loop until cancelled."""
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            await self.tell()
+
+    async def tell(self) -> list[str]:
+        """Tell those who are connected and behind; returns who of them did not take it."""
+        connected = self._hub.connected(*ROLES)
+        taken = await asyncio.gather(*(self._tell(name, since) for name, since in connected.items()))
+        return sorted(name for name, took in zip(connected, taken, strict=True) if not took)
+
+    async def _tell(self, name: str, since: float) -> bool:
+        known = self._revoked.known
+        if self._told.get(name) != (since, known):
+            listed = [{key: one[key] for key in ("subject", "series", "before")} for one in known.values()]
+            try:
+                await self._hub.call(name, "revoked", {"revocations": listed}, TELL_SECONDS)
+            except RpcError as error:
+                _log.debug("%s was not told what is revoked: %s", name, error)
+                return False
+        self._told[name] = since, known
+        return True

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 
 from odyssey.security.ca import CaError, subject_uri
 from odyssey.state.tokens import TokenRecord, TokenStore
+from rdmp.revocation import FIRST_SERIES, Revoked
 from rdmp.roles import JOINING_ROLES
 from rdmp.rpc import RpcError
 
@@ -49,15 +50,17 @@ class JoinTokens:
     """Makes tokens and accepts each once."""
 
     def __init__(
-        self, store: TokenStore, cluster: str, ca_fingerprint: str, clock: Callable[[], float] = time.time
-    ) -> None:
+        self, store: TokenStore, cluster: str, ca_fingerprint: str, clock: Callable[[], float] = time.time,
+        revoked: Revoked | None = None,
+    ) -> None:  # fmt: skip
         """`clock` gives seconds since the epoch; `ca_fingerprint` is `CertificateAuthority.fingerprint`."""
         self._store = store
         self._cluster = cluster
         self._fingerprint = ca_fingerprint
         self._clock = clock
+        self._revoked = revoked or Revoked()
 
-    async def create(self, role: str, name: str, lifetime: float = DEFAULT_LIFETIME) -> IssuedToken:
+    async def create(self, role: str, name: str, lifetime: float = DEFAULT_LIFETIME, by: str = "") -> IssuedToken:
         """Make a token with which `role`/`name` may join once within `lifetime` seconds. Raises TokenRefused."""
         if role not in JOINING_ROLES:
             raise TokenRefused("role", f"no token for role {role!r}: allowed are {', '.join(JOINING_ROLES)}")
@@ -68,10 +71,11 @@ class JoinTokens:
         if not 1 <= lifetime <= LONGEST_LIFETIME:
             raise TokenRefused("ttl", f"lifetime {lifetime:g} s is not allowed: from 1 s to {LONGEST_LIFETIME:g} s")
         now = self._clock()
+        series = {subject: self._revoked.series(subject) for subject in (f"{role}/{name}", by) if subject}
         await self._store.purge(now - KEPT_AFTER_EXPIRY)
         secret = secrets.token_bytes(_SECRET_BYTES)
         digest = hashlib.sha256(secret).hexdigest()
-        record = TokenRecord(_token_id(digest), digest, role, name, created=now, expires=now + lifetime)
+        record = TokenRecord(_token_id(digest), digest, role, name, created=now, expires=now + lifetime, series=series)
         await self._store.add(record)
         text = f"ODY1-{self._fingerprint}-{base64.b32encode(secret).decode()}"
         return IssuedToken(text, record.id, role, name, record.expires)
@@ -93,12 +97,23 @@ class JoinTokens:
             raise _already_used(record)
         if self._clock() >= record.expires:
             raise TokenRefused("expired", f"this token expired at {_time_text(record.expires)}; {_another(role, name)}")
+        self.series(record)
         return record
+
+    def series(self, record: TokenRecord) -> str:
+        """That of the certificate for a token. Raises TokenRefused if its subject or its maker was revoked since."""
+        own = f"{record.role}/{record.name}"
+        for subject, series in {own: FIRST_SERIES, **record.series}.items():
+            if series != self._revoked.series(subject):
+                text = f"this token was made before {subject} was revoked; {_another(record.role, record.name)}"
+                raise TokenRefused("revoked", text)
+        return self._revoked.series(own)
 
     async def use(self, record: TokenRecord, by: str) -> None:
         """Use the token up, in favour of the peer `by`. Raises TokenRefused if another came first."""
         if not await self._store.mark_used(record.id, self._clock(), by):
             raise _already_used(await self._store.find(record.id) or record)
+        self.series(record)  # signing may have taken seconds
 
 
 def split_token(text: str) -> tuple[str, bytes]:

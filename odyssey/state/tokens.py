@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from odyssey.state.store import Conflict, Set, Store
@@ -24,6 +24,8 @@ class TokenRecord:
     expires: float
     used: float | None = None
     used_by: str | None = None
+    series: Mapping[str, str] = field(default_factory=dict)
+    """That of its subject and that of its maker when it was made (`rdmp.revocation`)."""
 
     def to_json(self) -> dict[str, Any]:
         """The document of key `token/<id>`."""
@@ -52,6 +54,10 @@ class TokenStore:
         """The record, or None."""
         found = await self._store.get(PREFIX + token_id)
         return TokenRecord.from_json(found.value) if found else None
+
+    async def subjects(self) -> set[str]:
+        """Those for whom there is a record, as `<role>/<name>`."""
+        return {f"{one.value['role']}/{one.value['name']}" for one in await self._store.list(PREFIX)}
 
     async def mark_used(self, token_id: str, used: float, used_by: str) -> bool:
         """Set `used` durably if it is not set yet; False if somebody else came first or the record is gone."""

@@ -194,13 +194,15 @@ class Orchestra:
         self.roles: dict[str, Any] = {}
         self.limits = LIMITS
         self.metrics_listen: tuple[str, int] | None = None
+        self.enrol_listen: tuple[str, int] | None = None
         self._stack = contextlib.AsyncExitStack()
         self._runners: dict[str, tuple[ParticipantRunner, asyncio.Task[None]]] = {}
 
     async def start(self) -> None:
         config = Config(
             cluster="lab", state_dir=self.folder / "state", pki_dir=self.folder / "pki", ca_dir=self.folder / "ca",
-            unix_socket=self.folder / "odysseyd.sock", tls_listen=("127.0.0.1", self.port), enrol_listen=None,
+            unix_socket=self.folder / "odysseyd.sock", tls_listen=("127.0.0.1", self.port),
+            enrol_listen=self.enrol_listen,
             limits=self.limits, rdmp=Limits(**self.rdmp), roles=self.roles, metrics_listen=self.metrics_listen,
         )  # fmt: skip
         self.hub = await self._stack.enter_async_context(running(config))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""`odysseyctl ca`: the cluster's certificate authority, on the machine that holds its key. No daemon is asked."""
+"""`odysseyctl ca`: the cluster's certificate authority. What signs runs where its key is, and asks no daemon."""
 
 from __future__ import annotations
 
@@ -9,12 +9,24 @@ from typing import Any
 import click
 
 from odyssey.cli.app import App, Group
+from odyssey.cli.completion import known_names
 from odyssey.cli.exits import Exit, Failure
+from odyssey.cli.table import Column
+from odyssey.cli.text import since
 from odyssey.security.ca import CaError, CertificateAuthority
 from odyssey.security.hsm import EXAMPLE
 from rdmp.roles import ROLES
+from rdmp.texts import plural
+from rdmp.tls import how_to_get
 
 DEFAULT_DIRECTORY = "/etc/odyssey/ca"
+_REVOKED = (
+    Column("SUBJECT", "subject"),
+    Column("SINCE", "time"),
+    Column("BY", "by", spare=1),
+    Column("BACK", "back"),
+    Column("REASON", "reason"),
+)
 
 _directory = click.option(
     "--dir", "directory",
@@ -68,7 +80,7 @@ def check(app: App, directory: Path) -> None:
 
 
 @ca.command()
-@click.argument("role", type=click.Choice(tuple(ROLES)))
+@click.argument("role", type=click.Choice([role for role in ROLES if role != "user"]))
 @click.argument("name")
 @click.option("--out", type=click.Path(path_type=Path, file_okay=False), required=True, help="Directory for the files.")
 @click.option("--host", "hosts", multiple=True, help="DNS name or address to put in too, for other software.")
@@ -86,6 +98,35 @@ def issue(
     paths = {"cert": str(files.cert), "key": str(files.key), "ca": str(files.ca)}
     app.out.answer({"identity": f"odyssey://{authority.cluster}/{role}/{name}", **paths})
     app.out.fields(paths)
+
+
+@ca.command()
+@click.argument("subject", metavar="ROLE/NAME", shell_complete=known_names("subject"))
+@click.option("--reason", help="Why, for the list and the audit log.")
+@click.option("--force", is_flag=True, help="Also a name of which odysseyd has not heard.")
+def revoke(app: App, subject: str, reason: str | None, force: bool) -> None:
+    """Shut somebody out: all certificates that ROLE/NAME has now, its connections, sessions and unused join tokens.
+
+    The nodes of a host keep serving. A certificate that is made afterwards is good.
+    """
+    role, _, name = subject.partition("/")
+    if not name:
+        raise click.UsageError(f"{subject!r} names nobody: it must be ROLE/NAME, such as agent/h3 or operator/alice")
+    answer = app.answer("ca.revoke", {"subject": subject, "reason": reason, "force": force})
+    ended = f"{plural(answer['connections'], 'connection')} and {plural(answer['sessions'], 'session')}"
+    app.out.line(f"revoked {subject}; {ended} ended")
+    if answer["untold"]:
+        app.out.note(f"not yet known at the ports of {', '.join(answer['untold'])}; odysseyd goes on telling them")
+    if answer["remains"]:
+        app.out.note(answer["remains"])
+    app.out.note(f"it comes back with a new certificate: {how_to_get(role, name)}")
+
+
+@ca.command()
+def revoked(app: App) -> None:
+    """List whose certificates were revoked. BACK: it is connected with a later one."""
+    rows = [{**one, "time": since(one["time"])} for one in app.answer("revocation.list")["revocations"]]
+    app.out.table(_REVOKED, rows, "nothing is revoked")
 
 
 def _load(directory: Path) -> CertificateAuthority:

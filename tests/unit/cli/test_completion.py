@@ -34,6 +34,7 @@ def knowing(daemon: FakeDaemon) -> FakeDaemon:
         "tx.list": {"transactions": [{"id": "ctl-1.1"}]},
         "volume.list": {"volumes": [{"host": "h1", "volume": "odyssey-db"}]},
         "image.list": {"images": [{"references": ["shop-app:1"]}]},
+        "session.list": {"sessions": [{"id": "5c0ffee1", "subject": "user/alice"}]},
         "secret.list": {"secrets": [{"secret": "shop/db-password"}]},
     }  # fmt: skip
     return daemon

@@ -1,0 +1,119 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Shutting somebody out: revoking certificates and ending sessions."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from odyssey.api.method import Answer, Asked, answers
+from odyssey.security.revocation import Notices, Revocations
+from odyssey.security.sessions import Sessions
+from odyssey.state.tokens import TokenStore
+from odyssey.state.view import StateView
+from rdmp.hub import Hub
+from rdmp.roles import ROLES
+from rdmp.rpc import RpcError
+from rdmp.texts import plural, similar
+from rdmp.tls import Caller, Certificate
+
+_STOLEN = "if its key was stolen, replace the CA: odysseyctl ca rotate --now"
+_REMAINS = {
+    "agent": "its nodes keep serving, and it keeps the secrets that it has; if it was broken into, change those",
+    "controller": f"switches know of no revocation; {_STOLEN}",
+    "netconf": "it keeps the logins of the switches; if they were stolen, change them",
+    "orchestrator": f"members still obey it, and it keeps the login of the store; {_STOLEN}",
+}
+"""What a revocation does not take from a role."""
+
+
+class Access:
+    """Has the hub's gate look at revocations and sessions, and answers the methods that change them."""
+
+    def __init__(
+        self, hub: Hub, view: StateView, revocations: Revocations, sessions: Sessions, tokens: TokenStore
+    ) -> None:
+        self._hub = hub
+        self._view = view
+        self._revocations = revocations
+        self._sessions = sessions
+        self._tokens = tokens
+        self._seen: dict[str, Certificate] = {}  # the last one that each subject has shown
+        self.notices = Notices(hub, revocations)
+        hub.gate.checks += [self._check, sessions.check]
+
+    def _check(self, caller: Caller) -> Caller:
+        assert caller.certificate is not None
+        self._revocations.check(caller.certificate)
+        self._seen[caller.subject] = caller.certificate
+        return caller
+
+    @answers("ca.revoke", effect="writes")
+    async def revoke(self, asked: Asked) -> Answer:
+        """Revoke all certificates that `subject` has, with its sessions and the join tokens for it and of it."""
+        subject, by = asked.params["subject"], asked.peer.subject
+        await self._require_revocable(subject, force=asked.params.get("force", False))
+        shown = (self._seen.get(subject), *(peer.certificate for peer in self._hub.peers()))
+        seen = [one for one in shown if one is not None and one.identity.subject == subject]
+        steps = self._revocations.revoking(subject, seen, by, asked.params.get("reason", ""))
+        rest_of_second = 1 - time.time() % 1
+        sessions = await self._sessions.end(lambda one: one.subject == subject, by, steps)
+        await self._revocations.load()
+        self._hub.changed()
+        connections, untold = 0, list[str]()
+        if subject != by:  # else the answer has to leave before the hub's next review ends the connection
+            connections = self._hub.review()
+            # Certificates count in whole seconds, and what `ca issue` makes after the answer shall be good.
+            await asyncio.sleep(rest_of_second)
+            untold = await self.notices.tell()
+        return {
+            **self._revocations.known[subject], "connections": connections, "sessions": len(sessions),
+            "untold": untold, "remains": _REMAINS.get(subject.partition("/")[0]),
+        }  # fmt: skip
+
+    async def _require_revocable(self, subject: str, *, force: bool) -> None:
+        role = subject.partition("/")[0]
+        if role not in ROLES:
+            why = f"there is no role {role}{similar(role, ROLES)}"
+        elif role == "switch":
+            why = "a switch does not connect to odysseyd; take it out of the inventory"
+        elif subject == self._hub.identity.subject:
+            why = f"{subject} is this orchestrator; {_STOLEN}"
+        elif not force and subject not in (known := await self._subjects()):
+            names = [one.partition("/")[2] for one in known if one.startswith(f"{role}/")]
+            hint = similar(subject.partition("/")[2], names) or similar(subject, known)
+            why = f"this orchestrator has not heard of {subject} (--force revokes it all the same){hint}"
+        else:
+            return
+        raise RpcError("refused", f"nothing was revoked: {why}")
+
+    async def _subjects(self) -> set[str]:
+        return {
+            *self._seen, *self._revocations.known, *await self._tokens.subjects(),
+            *(one.subject for one in self._sessions.current()),
+            *(f"agent/{host}" for host in self._view.documents.get("inventory", {}).get("hosts", {})),
+        }  # fmt: skip
+
+    @answers("revocation.list")
+    async def revocations(self, _: Asked) -> Answer:
+        """The newest revocation of each subject, and whether it is `back`: connected with a later certificate."""
+        back = {f"{peer.role}/{peer.name}" for peer in self._hub.peers()}
+        return {"revocations": [{**one, "back": name in back} for name, one in self._revocations.known.items()]}
+
+    @answers("session.list")
+    async def sessions(self, _: Asked) -> Answer:
+        """Who is signed in."""
+        return {"sessions": [one.to_json() for one in self._sessions.current()]}
+
+    @answers("session.end", effect="writes")
+    async def end(self, asked: Asked) -> Answer:
+        """End the `session` whose id begins so, or all of a subject."""
+        name, current = asked.params["session"], self._sessions.current()
+        found = [one for one in current if one.subject == name or one.id.startswith(name)]
+        if not found or (len(found) > 1 and "/" not in name):
+            hint = similar(name, {one.subject for one in current}) or "; odysseyctl session ls"
+            raise RpcError("refused", f"nothing was ended: {name} names {plural(len(found), 'session')}{hint}")
+        ended = await self._sessions.end(lambda one: one in found, asked.peer.subject)
+        if found[0].subject != asked.peer.subject:  # as in `revoke`
+            self._hub.review()
+        return {"sessions": [one.to_json() for one in ended]}
