@@ -26,7 +26,7 @@ from agents.secrets import Secrets
 from agents.vault import Vault
 from rdmp import daemon
 from rdmp.certificates import tell_ready
-from rdmp.endpoints import Endpoint
+from rdmp.endpoints import servers
 from rdmp.enrolment import TOKEN_VARIABLE, EnrolmentError, default_folder, enrol
 from rdmp.roles import JOINING_ROLES
 
@@ -48,7 +48,7 @@ def _parser() -> argparse.ArgumentParser:
     commands = parser.add_subparsers(dest="command", required=True)
     daemon.config_option(commands.add_parser("run", help="keep the nodes of this host"), Config)
     join = commands.add_parser("join", help="get a certificate with a one-time token of: odysseyctl host join NAME")
-    join.add_argument("--server", required=True, metavar="HOST:PORT", help="odysseyd's enrolment port, 7421 by default")
+    join.add_argument("--server", required=True, metavar="HOST:PORT,...", help="enrolment port (7421) of each odysseyd")
     join.add_argument("--name", default=socket.gethostname(), help="this host's name (default: %(default)s)")
     join.add_argument("--role", default="agent", choices=JOINING_ROLES, help="what it joins as (default: %(default)s)")
     join.add_argument("--token", help=f"the token; `-` reads it from standard input (default: ${TOKEN_VARIABLE})")
@@ -61,11 +61,11 @@ async def _join(arguments: argparse.Namespace) -> None:
     if token == "-":
         token = sys.stdin.readline()
     try:
-        endpoint = Endpoint.parse(f"tls:{arguments.server}")
+        endpoints = servers(arguments.server)
     except ValueError as error:
-        raise EnrolmentError(f"--server {arguments.server!r} must be HOST:PORT") from error
+        raise EnrolmentError(f"--server {arguments.server!r} must be HOST:PORT, or several with commas") from error
     folder = arguments.pki or default_folder(arguments.role)
-    joined = await enrol(endpoint, token.strip(), arguments.role, arguments.name, folder)
+    joined = await enrol(endpoints, token.strip(), arguments.role, arguments.name, folder)
     print(f"joined as {joined.identity}; certificate, key and CA are in {folder}")
 
 

@@ -25,7 +25,8 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import jsocket
 
-from rdmp.endpoints import Endpoint
+from rdmp.endpoints import Endpoint, several
+from rdmp.finding import find_blocking
 from rdmp.frames import FrameError, encode, parse
 from rdmp.limits import Limits
 from rdmp.messages import (
@@ -68,9 +69,17 @@ class BlockingClient(jsocket.JsonClient):
     heartbeats is cut by the server).  A call that was already sent is never sent again by itself.
     """
 
-    def __init__(self, endpoint: Endpoint, tls: TlsFiles | None = None, limits: Limits | None = None) -> None:
-        """``tls`` is needed for ``tls:`` endpoints; ``limits`` as for ``rdmp.client.Client``."""
-        self.endpoint = endpoint
+    def __init__(
+        self, endpoint: Endpoint | Sequence[Endpoint], tls: TlsFiles | None = None, limits: Limits | None = None
+    ) -> None:
+        """``tls`` is needed for ``tls:`` endpoints; ``limits`` as for ``rdmp.client.Client``.
+
+        Of several endpoints, which must be of one kind (ValueError), each connection goes to the one that leads.
+        """
+        self._endpoints = several(endpoint)
+        if len({one.kind for one in self._endpoints}) > 1:
+            raise ValueError(f"endpoints must be of one kind; found {', '.join(map(str, self._endpoints))}")
+        self.endpoint = endpoint = self._endpoints[0]
         self.limits = limits or Limits()
         self._tls = tls
         self._ids = itertools.count(1)
@@ -263,7 +272,7 @@ class BlockingClient(jsocket.JsonClient):
     def _connect(self, context: ssl.SSLContext | None, me: Identity) -> Welcome:
         super().close()
         self._largest, self._told, self._silence = self.limits.max_message_bytes, "", math.inf
-        self.socket = self.conn = self._open(context, me)
+        self.socket = self.conn = self._find(context, me)
         versions = (PROTOCOL_OLDEST, PROTOCOL_VERSION)
         self.send_obj(Hello(versions, me.name, me.role, _BOOT, 0, told_limits(self.limits)).to_json())
         message = self._receive()
@@ -284,18 +293,31 @@ class BlockingClient(jsocket.JsonClient):
             raise ValueError(f"{self.endpoint} needs a certificate, a key and the CA")
         return self._tls.client_context()
 
-    def _open(self, context: ssl.SSLContext | None, me: Identity) -> socket.socket:
-        where = self.endpoint
+    def _find(self, context: ssl.SSLContext | None, me: Identity) -> socket.socket:
+        if len(self._endpoints) == 1:
+            return self._open(self.endpoint, context, me, self._remaining())
+        seconds = self._remaining()
+
+        def dial(where: Endpoint) -> socket.socket:
+            try:
+                return self._open(where, context, me, seconds)
+            except OSError as error:
+                raise PeerAbsent("peer_absent", f"{where}: {error.strerror or 'no answer in time'}") from error
+
+        self.endpoint, found = find_blocking(self._endpoints, dial, seconds)
+        return found
+
+    def _open(self, where: Endpoint, context: ssl.SSLContext | None, me: Identity, seconds: float) -> socket.socket:
         if where.kind == "unix":
             plain = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
             try:
-                plain.settimeout(self._remaining())
+                plain.settimeout(seconds)
                 plain.connect(where.path)
             except BaseException:
                 plain.close()
                 raise
             return plain
-        plain = socket.create_connection((where.host, where.port), self._remaining())
+        plain = socket.create_connection((where.host, where.port), seconds)
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context is None:
             return plain

@@ -6,14 +6,15 @@ from __future__ import annotations
 import asyncio
 import getpass
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Any
 
 from rdmp.dialler import Dialler
-from rdmp.endpoints import Endpoint
+from rdmp.endpoints import Endpoint, several
 from rdmp.events import Event
+from rdmp.finding import find
 from rdmp.limits import Limits
 from rdmp.messages import Ack, Error, EventMessage, Message, Publish, Subscribe, Unsubscribe, Welcome
 from rdmp.rpc import PeerAbsent, ProgressSender, RpcError
@@ -106,16 +107,21 @@ class Client:
         self._session: Session | None = None
         self._subscriptions: dict[str, Subscription] = {}
 
-    async def connect(self, endpoint: Endpoint, tls: TlsFiles | None = None) -> Welcome:
-        """Connect; ``tls`` is needed for ``tls:`` endpoints.
+    async def connect(self, endpoint: Endpoint | Sequence[Endpoint], tls: TlsFiles | None = None) -> Welcome:
+        """Connect, of several orchestrators to the one that leads; ``tls`` is needed for ``tls:`` endpoints.
 
         Raises PeerAbsent, RpcError with the server's refusal, OSError or ValueError for unusable certificate files.
         """
+        self._session, welcome = await find(several(endpoint), lambda one: self._dial(one, tls))
+        return welcome
+
+    async def _dial(self, endpoint: Endpoint, tls: TlsFiles | None) -> tuple[Session, Welcome]:
         me = tls.identity() if tls is not None and endpoint.kind == "tls" else Identity("local", "operator", _user())
         link = _Link(self, endpoint, tls, me, self.limits)
-        self._session = await link.dial()
+        session = await link.dial()
         assert link.welcome is not None
-        return link.welcome
+        link.chosen = True
+        return session, link.welcome
 
     async def call(
         self,
@@ -221,6 +227,7 @@ class _Link(Dialler):
     def __init__(self, client: Client, endpoint: Endpoint, tls: TlsFiles | None, me: Identity, limits: Limits) -> None:
         super().__init__(endpoint, tls, me, limits)
         self.welcome: Welcome | None = None
+        self.chosen = False
         self._client = client
 
     def welcomed(self, session: Session, welcome: Welcome) -> None:
@@ -230,7 +237,8 @@ class _Link(Dialler):
         self._client.received(message)
 
     def lost(self, session: Session, reason: str) -> None:
-        self._client.lost(reason)
+        if self.chosen:
+            self._client.lost(reason)
 
     async def session_call(self, session: Session, method: str, params: Json, progress: ProgressSender) -> Json:
         raise RpcError("unknown_method", "a client answers no calls")

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 
@@ -34,3 +35,15 @@ class Endpoint:
             return f"unix:{self.path}"
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{self.kind}:{host}:{self.port}"
+
+
+def servers(text: str) -> tuple[Endpoint, ...]:
+    """Read ``host:port,host:port`` as TLS endpoints; raises ValueError."""
+    return tuple(Endpoint.parse(f"tls:{one.strip()}") for one in text.split(","))
+
+
+def several(endpoints: Endpoint | Sequence[Endpoint]) -> tuple[Endpoint, ...]:
+    """Return one endpoint or many, each once; raises ValueError for none."""
+    if not endpoints:
+        raise ValueError("at least one endpoint is needed")
+    return (endpoints,) if isinstance(endpoints, Endpoint) else tuple(dict.fromkeys(endpoints))

@@ -13,7 +13,7 @@ import hashlib
 import hmac
 import re
 import ssl
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -23,9 +23,11 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from rdmp.endpoints import Endpoint
+from rdmp.endpoints import Endpoint, several
 from rdmp.files import PRIVATE_FILE, PUBLIC_FILE, make_private_directory, write_together
+from rdmp.finding import find
 from rdmp.frames import Decoder, FrameError, encode
+from rdmp.rpc import PeerAbsent
 from rdmp.tls import NO_CHECK_TIME, Identity, IdentityError, TlsFiles, how_to_get, peer_identity
 
 TOKEN_VARIABLE = "ODYSSEY_TOKEN"
@@ -86,7 +88,7 @@ def default_folder(role: str) -> Path:
     return SYSTEM_FOLDER / role
 
 
-async def enrol(endpoint: Endpoint, token: str, role: str, name: str, folder: Path) -> Enrolled:
+async def enrol(endpoint: Endpoint | Sequence[Endpoint], token: str, role: str, name: str, folder: Path) -> Enrolled:
     """Join the cluster as `role`/`name` and write certificate, key (mode 0600) and CA into `folder`.
 
     The key is made here and never leaves. What stood in `folder` is replaced only once everything is there. Raises
@@ -96,9 +98,7 @@ async def enrol(endpoint: Endpoint, token: str, role: str, name: str, folder: Pa
     match = _TOKEN.fullmatch(token.strip())
     if match is None:
         raise EnrolmentError("this is no join token; one looks like ODY1-<64 hex digits>-<32 letters and digits>")
-    if endpoint.kind != "tls":
-        raise EnrolmentError(f"{endpoint}: the enrolment port speaks TLS; write tls:host:port")
-    ca = await _pinned_ca(endpoint, match[1])
+    endpoint, ca = await _leader(several(endpoint), match[1])
     key = ec.generate_private_key(ec.SECP256R1())
     params = {"token": token.strip(), "role": role, "name": name, "csr": _request(key, name)}
     answer = await _ask(endpoint, _trusting(ca), "enrol.sign", params)
@@ -126,6 +126,23 @@ def _check_folder(folder: Path, role: str) -> None:
         return  # nothing that is good for anything
     if stands.role != role:
         raise EnrolmentError(f"{folder} holds the certificate of {stands}; write that of a {role} elsewhere (--pki)")
+
+
+async def _leader(endpoints: Sequence[Endpoint], fingerprint: str) -> tuple[Endpoint, str]:
+    """Return the orchestrator whose enrolment port is open, and its CA."""
+
+    async def ask(endpoint: Endpoint) -> tuple[Endpoint, str]:
+        if endpoint.kind != "tls":
+            raise EnrolmentError(f"{endpoint}: the enrolment port speaks TLS; write tls:host:port")
+        try:
+            return endpoint, await _pinned_ca(endpoint, fingerprint)
+        except EnrolmentError as error:
+            raise PeerAbsent("peer_absent", str(error)) from error
+
+    try:
+        return await find(endpoints, ask)
+    except PeerAbsent as error:
+        raise EnrolmentError(error.message) from error
 
 
 async def _pinned_ca(endpoint: Endpoint, fingerprint: str) -> str:

@@ -162,9 +162,10 @@ class EventBus:
         """Append an event without waiting; when too many wait it is dropped and counted."""
         if len(self._queue) >= self._limits.publish_queue:
             self.dropped += 1
-            _log.warning(
-                "event %s dropped: %d wait to be stored; %d dropped so far", topic, len(self._queue), self.dropped
-            )
+            if self.dropped.bit_count() == 1:  # ever more rarely: the store may be away for hours
+                _log.warning(
+                    "event %s dropped: %d wait to be stored; %d dropped so far", topic, len(self._queue), self.dropped
+                )
             self.news.tell()
             return
         self._enqueue(topic, data, ORCHESTRATOR, None)

@@ -20,6 +20,7 @@ from typing import Any
 from rdmp.certificates import OwnCertificate
 from rdmp.dialler import Dialler
 from rdmp.endpoints import Endpoint
+from rdmp.finding import AGAIN_SECONDS
 from rdmp.frames import FrameError
 from rdmp.journal import Journal, JournalError
 from rdmp.limits import Limits
@@ -150,8 +151,15 @@ class ParticipantRunner:
         """Return the highest epoch that is known."""
         return self._core.meta.epoch
 
+    def expects_takeover(self) -> bool:
+        """Tell whether there are several orchestrators, and none that answers."""
+        return len(self._links) > 1 and all(session.overdue for session in self._sessions.values())
+
     def welcomed(self, session: Session, welcome: Welcome) -> None:
         """An orchestrator is connected."""
+        for name, old in self._sessions.items():
+            if self._epochs[name] < welcome.epoch:  # nothing waits for it any more, and the next hello tells it why
+                old.abort(f"{welcome.name} has taken over")
         self._sessions[welcome.name] = session
         self._epochs[welcome.name] = welcome.epoch
         self._changed.set()
@@ -323,7 +331,7 @@ class ParticipantRunner:
                 await asyncio.sleep(self.limits.reconnect_min)
                 continue
             except RpcError as error:
-                if error.code in ("overloaded", "timeout", "internal"):
+                if error.code in ("overloaded", "timeout", "internal", "store_away"):
                     await asyncio.sleep(self.limits.reconnect_max)
                     continue
                 _log.warning("event %s was refused: %s", topic, error)
@@ -368,6 +376,7 @@ class _Link(Dialler):
         told = ""
         while True:
             self._lost.clear()
+            closed = False
             try:
                 await self.dial(self._runner.epoch())
                 told = ""
@@ -376,11 +385,18 @@ class _Link(Dialler):
                 if time.monotonic() - began > self.limits.reconnect_max:
                     delay = self.limits.reconnect_min  # one that ends at once again is not a success
             except (RpcError, OSError, ValueError) as error:
+                closed = isinstance(error.__cause__, OSError) and not isinstance(error.__cause__, ssl.SSLError)
                 if str(error) != told:  # the same reason again is no news
                     told = str(error)
                     _log.warning("%s; trying again", error)
-            await asyncio.sleep(delay * random.uniform(0.5, 1.0))
+            await (self._stand_by if closed else asyncio.sleep)(delay * random.uniform(0.5, 1.0))
             delay = min(2 * delay, self.limits.reconnect_max)
+
+    async def _stand_by(self, seconds: float) -> None:
+        """Pause before a closed port, but only shortly while it may open at any moment: a try costs no handshake."""
+        while seconds > 0:
+            await asyncio.sleep(min(seconds, AGAIN_SECONDS))
+            seconds = 0 if self._runner.expects_takeover() else seconds - AGAIN_SECONDS
 
     def welcomed(self, session: Session, welcome: Welcome) -> None:
         self._name = welcome.name

@@ -202,6 +202,11 @@ class Session(asyncio.Protocol):
         return self._reason is not None
 
     @property
+    def overdue(self) -> bool:
+        """Whether a ping has been without an answer for a whole beat."""
+        return self._silent_beats > 1
+
+    @property
     def size(self) -> int:
         """How many bytes the newest message had; for use in ``session_message``."""
         return self._decoder.size

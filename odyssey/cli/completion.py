@@ -39,7 +39,7 @@ def _names(context: click.Context, kinds: Iterable[str]) -> list[str]:
     said = context.find_root().params
     try:
         target = ConnectionOptions(said.get("socket"), said.get("server"), said.get("pki")).target()
-        with BlockingClient(target.endpoint, target.tls, Limits(handshake_timeout=PATIENCE)) as client:
+        with BlockingClient(target.endpoints, target.tls, Limits(handshake_timeout=PATIENCE)) as client:
 
             def ask(method: str, params: Mapping[str, Any]) -> Mapping[str, Any]:
                 return client.call(method, params, timeout=PATIENCE)

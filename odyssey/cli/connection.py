@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""A session with odysseyd that survives a restart of the daemon."""
+"""A session with odysseyd that survives a restart of the daemon, and a takeover by another one."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.target import Target
 from odyssey.cli.text import seconds
 from rdmp.blocking import BlockingClient
+from rdmp.finding import AGAIN_SECONDS
 from rdmp.rpc import PeerAbsent, RpcError, RpcTimeout
 
 T = TypeVar("T")
@@ -20,6 +21,8 @@ OnProgress = Callable[[Mapping[str, Any]], None]
 
 RECONNECT_FIRST = 0.2
 RECONNECT_LONGEST = 3.0
+TAKEOVER_SECONDS = 15.0
+"""How long a leader is waited for where there are standbys: three leases of the default length."""
 
 _UNSURE = frozenset({"failed", "internal", "store_failed", "timeout"})
 """Codes of errors after which it is not sure that nothing was done."""
@@ -29,14 +32,15 @@ class Session:
     """One connection to odysseyd, made again when it is lost.
 
     Every call may be repeated: questions change nothing, and a service call carries the id that makes a repeat the
-    same call. The first connection is tried once, so that a wrong address is told at once.
+    same call. The first connection to a single address is tried once, so that a wrong one is told at once.
     """
 
     def __init__(self, target: Target, note: Callable[[str], None]) -> None:
         """`note` is told of lost and found connections."""
         self._target = target
         self._note = note
-        self._client = BlockingClient(target.endpoint, target.tls)
+        self._client = BlockingClient(target.endpoints, target.tls)
+        self._several = len(target.endpoints) > 1
         self._reconnected = -math.inf
 
     def __enter__(self) -> Session:
@@ -72,48 +76,62 @@ class Session:
             except PeerAbsent as error:
                 if self._client.connected:  # a participant is away, not odysseyd
                     raise refusal(error) from error
-                self.reconnect(_reason(self._target, error))
+                self.reconnect(reason(self._target, error))
             except RpcError as error:
-                raise refusal(error) from error
+                if error.code == "stopping":
+                    self.reconnect(error.message)
+                elif error.code != "not_leading" or self.since_reconnect() == math.inf:
+                    raise refusal(error) from error
+                elif self.since_reconnect() < min(self._target.reconnect, TAKEOVER_SECONDS):
+                    time.sleep(AGAIN_SECONDS)  # every start is one as a standby
+                else:  # no refusal: the leader before may have begun the work
+                    raise Failure(error.message, Exit.UNREACHABLE) from error
 
     def reconnect(self, why: str) -> None:
         """Look for odysseyd again with growing pauses. Raises Failure when the time is up."""
         limit = self._target.reconnect
         self._note(f"connection to odysseyd lost ({why}); trying again for {seconds(limit)}")
-        waited, pause = 0.0, RECONNECT_FIRST
-        while waited < limit:
-            delay = min(pause * random.uniform(0.5, 1.0), limit - waited)
-            time.sleep(delay)
-            waited, pause = waited + delay, min(2 * pause, RECONNECT_LONGEST)
+        self._search(limit, why, "odysseyd did not come back")
+        self._note(f"connected again, to {self._client.endpoint}" if self._several else "connected again")
+        self._reconnected = time.monotonic()
+
+    def _search(self, limit: float, why: str, failed: str) -> None:
+        end, pause = time.monotonic() + limit, RECONNECT_FIRST
+        while (left := end - time.monotonic()) > 0:
+            time.sleep(min(pause * random.uniform(0.5, 1.0), left))
+            pause = min(2 * pause, AGAIN_SECONDS if self._several else RECONNECT_LONGEST)
             try:
-                self._connect()
-            except Failure as error:
-                why = error.message
-                continue
-            self._note("connected again")
-            self._reconnected = time.monotonic()
-            return
-        raise Failure(
-            f"odysseyd did not come back within {seconds(limit)}; {why}", Exit.UNREACHABLE, advice=_advice(self._target)
-        )
+                self._client.connect()
+                return
+            except (OSError, ValueError, RpcError) as error:
+                why = unreachable(self._target, error).message
+        raise Failure(f"{failed} within {seconds(limit)}; {why}", Exit.UNREACHABLE, advice=_advice(self._target))
 
     def _connect(self) -> None:
         try:
             self._client.connect()
         except (OSError, ValueError, RpcError) as error:
-            raise unreachable(self._target, error) from error
+            limit = min(self._target.reconnect, TAKEOVER_SECONDS)
+            if not (self._several and limit and isinstance(error, PeerAbsent | RpcTimeout)):
+                raise unreachable(self._target, error) from error
+            self._note(f"no orchestrator answers ({error}); waiting {seconds(limit)} for one to take over")
+            self._search(limit, str(error), "none took over")
 
 
 def unreachable(target: Target, error: BaseException) -> Failure:
     """The error of who cannot connect, with what to do."""
-    text = f"cannot reach odysseyd at {target.endpoint}: {_reason(target, error)}"
+    where = f"odysseyd at {target.endpoints[0]}" if len(target.endpoints) == 1 else "any odysseyd"
+    text = f"cannot reach {where}: {reason(target, error)}"
     return Failure(text, Exit.UNREACHABLE, advice=_advice(target, error))
 
 
-def _reason(target: Target, error: BaseException) -> str:
+def reason(target: Target, error: BaseException) -> str:
+    """Why there is no connection; it names the address only if there are several."""
+    if len(target.endpoints) > 1:
+        return str(error)
     if isinstance(error, OSError) and error.strerror:
         return error.strerror  # without its number
-    return str(error).removeprefix(f"{target.endpoint}: ") or type(error).__name__
+    return str(error).removeprefix(f"{target.endpoints[0]}: ") or type(error).__name__
 
 
 def _advice(target: Target, error: BaseException | None = None) -> str:
@@ -121,12 +139,15 @@ def _advice(target: Target, error: BaseException | None = None) -> str:
         return ""
     if isinstance(error, RpcTimeout):
         return "Somebody listens there and says nothing: odysseyd hangs; look at its process and its log"
-    if target.endpoint.kind == "unix":
+    if target.endpoints[0].kind == "unix":
         return (
             "Is odysseyd running there, and are you root? Another place: --socket PATH, or "
             "--server HOST:PORT --pki DIR (environment: ODYSSEYCTL_SOCKET, ODYSSEYCTL_SERVER, ODYSSEYCTL_PKI)"
         )
-    return "Is odysseyd listening there (`tls_listen`), and is the certificate in --pki of its CA?"
+    return (
+        "Is odysseyd listening there (`tls_listen`), and is the certificate in --pki of its CA? "
+        "A standby does not listen: name all orchestrators in --server, or run `odysseyctl status` on one of them"
+    )
 
 
 def refusal(error: RpcError) -> Failure:

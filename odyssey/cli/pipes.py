@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from concurrent import futures
 from typing import TypeVar
 
-from odyssey.cli.connection import refusal, unreachable
+from odyssey.cli.connection import Session, reason, refusal, unreachable
 from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.target import Target
 from rdmp.client import Client
@@ -44,7 +44,7 @@ def converse(target: Target, talk: Callable[[Client], Awaitable[T]]) -> T:
     async def work() -> T:
         async with Client() as client:
             try:
-                await client.connect(target.endpoint, target.tls)
+                await client.connect(target.endpoints, target.tls)
             except (OSError, ValueError, RpcError) as error:
                 raise unreachable(target, error) from error
             try:
@@ -52,9 +52,12 @@ def converse(target: Target, talk: Callable[[Client], Awaitable[T]]) -> T:
             except PeerAbsent as error:
                 if client.connected:
                     raise
-                text = f"the connection to odysseyd was lost ({error.message.removeprefix(f'{target.endpoint}: ')})"
+                text = f"the connection to odysseyd was lost ({reason(target, error)})"
                 raise Lost(text, Exit.FAILED) from error
 
+    if len(target.endpoints) > 1:
+        with Session(target, lambda _: None):  # waits for a takeover that is under way
+            pass
     try:
         return asyncio.run(work())
     except RpcError as error:

@@ -80,8 +80,9 @@ class Program(click.Group):
     help="Unix socket of odysseyd.",
 )  # fmt: skip
 @click.option(
-    "--server", envvar="ODYSSEYCTL_SERVER", show_envvar=True, metavar="HOST:PORT", help="odysseyd by TLS, with --pki."
-)
+    "--server", envvar="ODYSSEYCTL_SERVER", show_envvar=True, metavar="HOST:PORT,...",
+    help="odysseyd by TLS, with --pki; of several, the one that leads.",
+)  # fmt: skip
 @click.option(
     "--pki", envvar="ODYSSEYCTL_PKI", show_envvar=True, metavar="DIR", type=click.Path(),
     help="Your certificate: cert.pem, key.pem and ca.pem.",

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.parameters import DEFAULT_RECONNECT
-from rdmp.endpoints import Endpoint
+from rdmp.endpoints import Endpoint, servers
 from rdmp.tls import TlsFiles
 
 SYSTEM_SOCKET = Path("/run/odyssey/odysseyd.sock")
@@ -24,7 +24,7 @@ _CA_ADVICE = "--pki DIR names a folder with ca.pem; secrets are sealed only for 
 class Target:
     """Where odysseyd is, and how long to look for it again when it goes away."""
 
-    endpoint: Endpoint
+    endpoints: tuple[Endpoint, ...]
     tls: TlsFiles | None
     reconnect: float = DEFAULT_RECONNECT
 
@@ -46,9 +46,9 @@ class ConnectionOptions:
             from rdmp.enrolment import default_folder  # it needs much that the Unix socket does not
 
             pki = Path(self.pki) if self.pki else default_folder("operator")
-            return Target(_endpoint(f"tls:{self.server}"), _tls_files(pki), self.reconnect)
+            return Target(_servers(self.server), _tls_files(pki), self.reconnect)
         path = Path(self.socket) if self.socket else default_socket(environment)
-        return Target(_endpoint(f"unix:{path.absolute()}"), None, self.reconnect)
+        return Target((Endpoint("unix", path=str(path.absolute())),), None, self.reconnect)
 
 
 def trusted_ca(options: ConnectionOptions, environment: Mapping[str, str] = os.environ) -> Path:
@@ -74,11 +74,11 @@ def default_socket(environment: Mapping[str, str]) -> Path:
     return lab if lab.exists() and not SYSTEM_SOCKET.exists() else SYSTEM_SOCKET
 
 
-def _endpoint(text: str) -> Endpoint:
+def _servers(text: str) -> tuple[Endpoint, ...]:
     try:
-        return Endpoint.parse(text)
+        return servers(text)
     except ValueError as error:
-        raise Failure(str(error), Exit.USAGE) from error
+        raise Failure(f"--server {text!r} must be HOST:PORT, or several with commas", Exit.USAGE) from error
 
 
 def _tls_files(directory: Path) -> TlsFiles:

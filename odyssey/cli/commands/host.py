@@ -167,7 +167,7 @@ def _guess(app: App) -> str | None:
     """Whoever reaches odysseyd by TLS knows an address of it."""
     if not app.connection.server:
         return None
-    return f"{app.connection.server.rpartition(':')[0]}:{ENROL_PORT}"
+    return ",".join(f"{one.strip().rpartition(':')[0]}:{ENROL_PORT}" for one in app.connection.server.split(","))
 
 
 def _row(item: Mapping[str, Any]) -> dict[str, Any]:

@@ -54,7 +54,7 @@ def test_without_a_lab_it_is_the_systems_socket(monkeypatch: pytest.MonkeyPatch,
 def test_a_server_needs_a_certificate(tmp_path: Path) -> None:
     files = CertificateAuthority.create(tmp_path / "ca", "lab").issue("operator", "alice", tmp_path / "pki")
     target = ConnectionOptions(server="192.0.2.1:7420", pki=str(tmp_path / "pki")).target()
-    assert str(target.endpoint) == "tls:192.0.2.1:7420"
+    assert str(target.endpoints[0]) == "tls:192.0.2.1:7420"
     assert target.tls is not None
     assert (target.tls.cert, target.tls.key, target.tls.ca) == (files.cert, files.key, files.ca)
     (tmp_path / "pki" / "key.pem").unlink()
