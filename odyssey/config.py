@@ -81,6 +81,8 @@ class Config(Settings):
     unix_socket: Path | None = None
     tls_listen: KnownAddress | None = None
     enrol_listen: KnownAddress | None = None
+    advertise: KnownAddress | None = None
+    """Where others reach `tls_listen`, if not at that address."""
     name: str = "odysseyd"
     store: StoreSettings = field(default_factory=StoreSettings)
     limits: OrchestratorLimits = field(default_factory=OrchestratorLimits)

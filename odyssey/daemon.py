@@ -4,31 +4,42 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
 import contextlib
 import functools
 import logging
-from collections.abc import AsyncIterator
+import os
+import sys
+import threading
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from typing import Any
 
 from odyssey.api.export import Export
 from odyssey.config import Config
+from odyssey.holder import holder
 from odyssey.importing import import_file
-from odyssey.leader import Leader
+from odyssey.leader import Leader, roles_of
 from odyssey.process import Process, spawn
-from odyssey.security.ca import CaError
+from odyssey.security.ca import CaError, CertificateAuthority
 from odyssey.security.revocation import Revocations
-from odyssey.state.sqlite import SqliteStore
-from odyssey.state.store import Holder, LeaseHeldError, StoreError, StoreUnusableError
+from odyssey.standby import Standby
+from odyssey.state.opening import make_store
+from odyssey.state.store import FencedError, LeaseHeldError, LostError, StoreError, StoreUnusableError
 from rdmp import daemon
 from rdmp.certificates import OwnCertificate
 from rdmp.enrolment import own_identity, pki_files
 from rdmp.hub import Hub
+from rdmp.listener import listen_tcp
 from rdmp.metrics_server import serving
-from rdmp.process import notify, stop_signal
+from rdmp.process import notify, only_one, stop_signal
 from rdmp.settings import ConfigError
 from rdmp.tuning import collect_rarely
 
 _log = logging.getLogger("odysseyd")
+EXIT_FENCED = 75
+"""EX_TEMPFAIL of sysexits.h: another orchestrator leads."""
+STOP_SECONDS = 10.0
 
 
 def main() -> None:
@@ -44,31 +55,101 @@ def main() -> None:
 
 async def _run(config: Config) -> None:
     collect_rarely()
-    stop = stop_signal()
-    async with running(config):
-        _log.info("ready; %s", config.socket)
-        notify("READY=1")
-        await stop.wait()
-        notify("STOPPING=1")
+    for handler in logging.getLogger().handlers:  # every commit that waited meets the fence, which is told once, below
+        handler.addFilter(lambda record: not (record.exc_info and isinstance(record.exc_info[1], FencedError)))
+    stop = asyncio.create_task(stop_signal().wait())
+    try:
+        with _process(config) as process:
+            life = asyncio.create_task(_live(process), name="odysseyd")
+            fences = (asyncio.create_task(process.store.failed()), process.overtaken)
+            ends: list[asyncio.Future[Any]] = [life, stop, *fences]
+            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+            fenced = next((fence.result() for fence in fences if fence.done()), None)
+            notify("STOPPING=1")
+            life.cancel()
+            if isinstance(fenced, LostError):  # only this process has what the database lost
+                await process.backups.rescue()
+            _end_at_the_latest(EXIT_FENCED if fenced else daemon.EXIT_FAILED)
+            with contextlib.suppress(asyncio.CancelledError):
+                await life
+            if fenced is not None:
+                raise fenced
+    except FencedError as error:
+        print(f"odysseyd: {error}; this one leads no more, and is a standby after its next start", file=sys.stderr)
+        sys.exit(EXIT_FENCED)
+
+
+def _end_at_the_latest(code: int) -> None:
+    """Bound the stop, which waits for every thread: one may hang on a resolver or on a token."""
+
+    def end() -> None:
+        print(f"odysseyd: the stop takes longer than {STOP_SECONDS:g} s; ending now", file=sys.stderr, flush=True)
+        os._exit(code)
+
+    timer = threading.Timer(STOP_SECONDS, end)
+    timer.daemon = True
+    timer.start()
+
+
+async def _live(process: Process) -> None:
+    async with _leading(process) as hub:
+        _log.info("ready; %s", process.config.socket)
+        notify(f"READY=1\nSTATUS=Leads under epoch {hub.epoch}")
+        await asyncio.Future[None]()
 
 
 @contextlib.asynccontextmanager
 async def running(config: Config) -> AsyncIterator[Hub]:
-    """The whole daemon, from the moment it serves to the moment it has stopped."""
+    """The whole daemon, from the moment it leads to the moment it has stopped."""
+    with _process(config) as process:
+        async with _leading(process) as hub:
+            yield hub
+
+
+@contextlib.contextmanager
+def _process(config: Config) -> Iterator[Process]:
     if config.tls_listen is not None:
         proven = own_identity(config.pki_dir, "orchestrator")
         if proven.cluster != config.cluster:
             what = f"found {config.cluster!r}; the certificate in pki_dir is of {proven}"
             raise ConfigError(f"[odysseyd] cluster: {what}")
-    async with contextlib.AsyncExitStack() as stack:
-        store = SqliteStore(config.state_dir)
-        await store.open()
+    store = make_store(config)
+    with only_one(config.state_dir, "odysseyd"):
+        config.socket.parent.mkdir(parents=True, exist_ok=True)
+        yield Process(config, store, Revocations(store), holder(config))
+
+
+@contextlib.asynccontextmanager
+async def _leading(process: Process) -> AsyncIterator[Hub]:
+    """Stand by for as long as it takes, then lead; closing the store resigns."""
+    config, store = process.config, process.store
+    async with contextlib.AsyncExitStack() as stack, contextlib.AsyncExitStack() as standing_by:
         stack.push_async_callback(store.close)
-        process = Process(config, store, Revocations(store))
-        await _equip(process, stack)
-        leader = Leader(process, await store.acquire(Holder(config.name)))
-        await leader.start(stack)
+        if process.shared:
+            standby = Standby(process, roles_of(config))
+            await _could_lead(config)
+            await standby.serve(standing_by)
+            await standby.open()
+            await _equip(process, stack)
+            epoch = await standby.follow()
+            await standby.record(epoch)
+        else:
+            await store.open()
+            await _equip(process, stack)
+            epoch = await store.acquire(process.holder)
+        leader = Leader(process, epoch)
+        await leader.start(stack, standing_by)
         yield leader.hub
+
+
+async def _could_lead(config: Config) -> None:
+    """Raise now what would otherwise end a standby in the moment when it is needed."""
+    if config.ca_dir is not None:
+        CertificateAuthority.load(config.ca_dir)
+    if config.tls_listen is not None:
+        pki_files(config.pki_dir).server_context()
+    for address in filter(None, (config.tls_listen, config.enrol_listen)):
+        (await listen_tcp(*address)).close()
 
 
 async def _equip(process: Process, stack: contextlib.AsyncExitStack) -> None:

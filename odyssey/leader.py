@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import logging
@@ -20,6 +21,7 @@ from odyssey.api.forwarding import forwarding
 from odyssey.api.handler import Api, Joining, ServiceCalls
 from odyssey.api.images import Images as ImageQueries
 from odyssey.api.inside import Inside
+from odyssey.api.orchestrators import Orchestrators
 from odyssey.api.queries import Queries
 from odyssey.api.roles import AccessRole, roles_from_documents
 from odyssey.api.runs import Runs
@@ -57,6 +59,8 @@ from rdmp.settings import ConfigError
 from rdmp.tls import Identity
 
 _log = logging.getLogger("odysseyd")
+FAREWELL_SECONDS = 0.3
+"""How long a leader that stops waits for its peers and its last events, while a standby waits for it."""
 
 
 class Leader:
@@ -70,7 +74,7 @@ class Leader:
         self.parts: list[object] = [*process.parts]
         self.works: list[Work] = [Retention(store, config.limits.events_kept, config.limits.events_max_age).run]
         self.halt = Halt(store)
-        self.roles = _roles(config)
+        self.roles = roles_of(config)
         self.view = StateView()
         self.decisions = StoreDecisionLog(store, self.view)
         self.events = StoreEventLog(store)
@@ -78,20 +82,27 @@ class Leader:
         self.revocations = process.revocations
         self.sessions = Sessions(store)
 
-    async def start(self, stack: contextlib.AsyncExitStack) -> None:
-        """Take up what the leader before left, and serve until `stack` is closed."""
+    async def start(self, stack: contextlib.AsyncExitStack, standby: contextlib.AsyncExitStack) -> None:
+        """Take up what the leader before left, then end the `standby` and serve until `stack` is closed."""
         await self._load()
         self._wire_hub()
-        stack.push_async_callback(self.hub.close)
+        stack.push_async_callback(self._close)
         self._wire_engine()
         self._wire_answers()
         self._wire_access()
+        self._wire_standbys()
         self._wire_security()
         self.api.open(self.parts, forwarding(self.questions), self.inside)
         _log.info("leading %s under epoch %d, state at index %d", self.config.cluster, self.epoch, self.view.index)
         await self._recover()
+        await standby.aclose()
         await self._serve(stack)
         spawn(stack, *self.works)
+
+    async def _close(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(FAREWELL_SECONDS if self.process.shared else None):
+                await self.hub.close()
 
     async def _load(self) -> None:
         require_whole(self.store)
@@ -146,7 +157,14 @@ class Leader:
         runs = Runs(engine, hub, config.limits.run_time)
         self.inside = Inside(view, self.events, hub, self.roles, runs, engine.starting)
         self.process.metrics.append(Figures(view, questions, self.scaling, self.scaler).now)
-        self.process.posts["/alerts"] = Alerts(self.scaling, hub).post
+        self.process.posts["/alerts"] = Alerts(self.scaling, hub, self.halt).post
+
+    def _wire_standbys(self) -> None:
+        orchestrators = self.orchestrators = Orchestrators(self.process, self.hub)
+        self.parts.append(orchestrators)
+        self.works += [orchestrators.watch] if self.process.shared else []
+        self.queries.sections.append(orchestrators.status)
+        self.alarms.sources.append(orchestrators.alarms)
 
     def _wire_access(self) -> None:
         access = Access(self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store))
@@ -159,7 +177,7 @@ class Leader:
         self.tokens = None if authority is None else JoinTokens(
             TokenStore(self.store), config.cluster, authority.fingerprint, revoked=self.revocations
         )
-        self.parts.append(Joining(self.tokens, _address(config.enrol_listen)))
+        self.parts.append(Joining(self.tokens, self.orchestrators.enrolment))
 
     async def _recover(self) -> None:
         await self.leadership.load()
@@ -169,7 +187,7 @@ class Leader:
 
     async def _serve(self, stack: contextlib.AsyncExitStack) -> None:
         config, hub = self.config, self.hub
-        config.socket.parent.mkdir(parents=True, exist_ok=True)
+        self.process.metrics.append(self.orchestrators.figures)  # in place of those of the standby
         await hub.serve_unix(config.socket)
         if config.tls_listen is not None:
             context = pki_files(config.pki_dir).server_context()
@@ -180,16 +198,14 @@ class Leader:
             self.process.contexts.append(context)
             report = functools.partial(hub.publish, "peer.joined")
             enrolment = EnrolServer(self.authority, self.tokens, context, report=report)
+            enrolment.check = self.halt.check_store
             await enrolment.serve(*config.enrol_listen)
             stack.push_async_callback(enrolment.close)
 
 
-def _roles(config: Config) -> tuple[AccessRole, ...]:
+def roles_of(config: Config) -> tuple[AccessRole, ...]:
+    """Who may do what. Raises ConfigError."""
     try:
         return roles_from_documents(config.roles)
     except ValueError as error:
         raise ConfigError(str(error)) from error
-
-
-def _address(listen: tuple[str, int] | None) -> str | None:
-    return None if listen is None else f"[{listen[0]}]:{listen[1]}" if ":" in listen[0] else f"{listen[0]}:{listen[1]}"

@@ -17,7 +17,7 @@ from prometheus_client import Metric
 from odyssey.config import Config
 from odyssey.security.revocation import Revocations
 from odyssey.state.backups import Backups
-from odyssey.state.store import Store
+from odyssey.state.store import Holder, Store, StoreError
 from rdmp.metrics_server import Ask, Post
 
 Work = Callable[[], Coroutine[Any, Any, None]]
@@ -25,11 +25,16 @@ Work = Callable[[], Coroutine[Any, Any, None]]
 
 @dataclass(frozen=True)
 class Process:
-    """Lives from the opening of the store to the stop. Parts add themselves to its lists."""
+    """Lives from the start to the stop. Parts add themselves to its lists."""
 
     config: Config
     store: Store
     revocations: Revocations
+    holder: Holder
+    overtaken: asyncio.Future[StoreError] = field(default_factory=asyncio.Future)
+    """Ends a leader that hears of its successor from somebody else than the store."""
+    told: set[str | None] = field(default_factory=set)
+    """Each `went_back` of the store that has become an event."""
     parts: list[object] = field(default_factory=list)
     """Objects with `@answers` methods that a standby's socket answers too."""
     metrics: list[Ask] = field(default_factory=list)
@@ -42,6 +47,11 @@ class Process:
     def backups(self) -> Backups:
         """Those that it writes by itself."""
         return Backups(self.store, self.config.cluster, self.config.state_dir, self.config.store.backups)
+
+    @property
+    def shared(self) -> bool:
+        """Whether there may be other orchestrators."""
+        return self.store.standing.kind != "sqlite"
 
     async def figures(self) -> Iterable[Metric]:
         """All metrics."""

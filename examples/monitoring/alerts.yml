@@ -51,6 +51,34 @@ groups:
         annotations:
           summary: "{{ $labels.daemon }} at {{ $labels.instance }} does not answer"
           description: "See: the daemon's log"
+      - alert: OdysseyStoreAway
+        expr: odyssey_store_away == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "the database does not serve the orchestrator at {{ $labels.instance }}"
+          description: "See: odysseyctl status"
+      - alert: OdysseyNoLeader
+        expr: max(odyssey_orchestrator_leads) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "no orchestrator leads"
+          description: "See: odysseyctl status"
+      - alert: OdysseyNoStandbyOrchestrator
+        expr: odyssey_orchestrator_standbys == 0 unless odyssey_store_away == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "no orchestrator could take over from the one at {{ $labels.instance }}"
+          description: "See: odysseyctl status"
+      - alert: OdysseyStoreWentBack
+        expr: odyssey_store_went_back == 1
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "the database has lost commits that it had acknowledged"
+          description: "See: odysseyctl status"
       - alert: OdysseyParticipantAway
         expr: odyssey_participant_connected == 0
         for: 30s

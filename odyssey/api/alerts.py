@@ -12,6 +12,7 @@ from typing import Any
 
 import schemas
 from odyssey.api.scaling_events import PREFIX, ScalingEvents, check_topic
+from odyssey.orchestrator.halt import Halt
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
 from rdmp.tls import Identity
@@ -35,7 +36,8 @@ class _Alert:
 class Alerts:
     """Publishes alerts as scaling events, in the name and with the permissions of whoever posts them."""
 
-    def __init__(self, events: ScalingEvents, hub: Hub) -> None:
+    def __init__(self, events: ScalingEvents, hub: Hub, halt: Halt) -> None:
+        self._halt = halt
         self._events = events
         self._hub = hub
         self._firing: dict[tuple[str, str], dict[int, float]] = {}
@@ -61,6 +63,7 @@ class Alerts:
 
     async def _publish(self, peer: Identity, topic: str, name: str, alerts: Sequence[_Alert], seconds: int) -> int:
         check_topic(topic)
+        self._halt.check_store()
         if name not in self._events.metrics(peer, topic):  # before `check`: it shall use up nobody's rate
             raise RpcError("invalid", f"no threshold of the network is on event.{name}")
         now = time.monotonic()

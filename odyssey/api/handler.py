@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -16,7 +16,7 @@ from odyssey.api.scaling_events import PREFIX, ScalingEvents, check_topic
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.halt import Halt
 from odyssey.security.tokens import DEFAULT_LIFETIME, JoinTokens, TokenRefused
-from odyssey.state.store import StoreError
+from odyssey.state.store import FencedError, StoreError
 from odyssey.state.view import StateView
 from rdmp.handler import RpcHandler
 from rdmp.rpc import RpcError, check_call
@@ -45,6 +45,8 @@ class ServiceCalls:
 
         try:
             return await self._engine.submit(params, f"{peer.role}/{peer.name}", asked.progress, may_hear_of)
+        except FencedError as error:
+            raise RpcError("stopping", f"{error}; repeat the call with the same id at the next leader") from error
         except StoreError as error:
             raise RpcError("store_failed", f"{error}; then repeat the call with the same id") from error
 
@@ -56,8 +58,8 @@ class ServiceCalls:
 class Joining:
     """Makes join tokens; without a CA nobody can join by this orchestrator."""
 
-    def __init__(self, tokens: JoinTokens | None, enrol: str | None) -> None:
-        """`enrol` is the address (`HOST:PORT`) at which tokens are accepted."""
+    def __init__(self, tokens: JoinTokens | None, enrol: Callable[[], str | None]) -> None:
+        """`enrol` tells the addresses (`HOST:PORT,...`) at which tokens are accepted."""
         self._tokens = tokens
         self._enrol = enrol
 
@@ -74,7 +76,7 @@ class Joining:
         _log.info("%s made a join token for %s/%s", asked.peer, role, name)
         return {
             "token": token.text, "role": token.role, "name": token.name, "expires": token.expires,
-            "enrol": self._enrol,
+            "enrol": self._enrol(),
         }  # fmt: skip
 
 
@@ -119,6 +121,7 @@ class Api(RpcHandler):
 
     def may_publish(self, peer: Caller, topic: str, data: Mapping[str, Any]) -> bool:
         check_topic(topic)
+        self._halt.check_store()
         if topic.startswith(PREFIX):
             self._scaling.check(peer, topic, data)
             return True
@@ -145,6 +148,10 @@ class Api(RpcHandler):
     async def stream(self, peer: Caller, method: str, params: Params, stream: Stream) -> Answer:
         """Answer a stream of `peer`."""
         assert self._inside is not None, "opened before the hub serves"
+        if method == "run":
+            self._halt.check()
+        elif method != "logs":  # nobody enters a node while that cannot be put on record
+            self._halt.check_store()
         return await self._inside.stream(peer, method, params, stream)
 
     def _concerned(self, rpc: Rpc, params: Params) -> tuple[str, str]:

@@ -69,7 +69,11 @@ class Inside:
         if place.gone:
             params = {**params, "gone": True, "follow": False}
         _log.info("%s uses %s on %s", by, method, node)
-        await self._hub.publish(f"inside.{method}", {"node": node, "host": place.host, "by": by, **told(params)})
+        event = f"inside.{method}", {"node": node, "host": place.host, "by": by, **told(params)}
+        if method == "logs":  # a question waits for no store
+            self._hub.announce(*event)
+        else:
+            await self._hub.publish(*event)
         try:
             async with self._hub.stream(place.host, method, params) as far:
                 result = await relay(near, far)

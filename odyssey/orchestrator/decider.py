@@ -8,7 +8,6 @@ import contextlib
 import logging
 import time
 from collections.abc import Iterable, Mapping
-from datetime import datetime
 from typing import Any
 
 from odyssey.deciding.decide import Decision, Decisions, decide
@@ -25,6 +24,7 @@ from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
+from odyssey.orchestrator.steps import STALE_SECONDS
 from odyssey.orchestrator.witnesses import Witnesses
 from odyssey.planning.goals import StartGoal, TaskGoal, WithdrawGoal
 from odyssey.planning.steps import Fetch
@@ -110,7 +110,8 @@ class Decider:
     async def once(self) -> None:
         """Look once, and begin what is wanted."""
         outlook = self._outlook = await self.look()
-        if self._engine.halt.why():
+        if self._engine.halt.why() or self._engine.gathering(outlook.state):
+            self._excuse()
             return
         found: Decisions = decide(outlook)
         self._held |= dict.fromkeys(found.held, outlook.now)
@@ -118,6 +119,9 @@ class Decider:
         self._engine.waits = {key: why for key, why in self._engine.waits.items() if key in busy} | dict(found.waits)
         if outlook.lost:
             await self._leadership.do_without(outlook.lost)
+            if time.time() - outlook.now > STALE_SECONDS:  # it has waited for the store
+                self._excuse()
+                return
         for node, reason in found.give_up.items():
             self._engine.give_up(node, reason)
         now = asyncio.get_running_loop().time()
@@ -127,6 +131,10 @@ class Decider:
                 break  # the next look begins the others
             if decision.subject not in self._works and decision.subject not in self._rests:
                 self._works[decision.subject] = asyncio.create_task(self._pursue(decision), name=decision.subject)
+
+    def _excuse(self) -> None:
+        """Nothing could be done until now, which counts against the deadline of no rollout."""
+        self._began, self._held = time.time(), {}
 
     async def idle(self) -> None:
         """Wait until all that was begun has ended."""
@@ -153,11 +161,11 @@ class Decider:
             self._refused.clear()  # there may be room now
         self._refused = _recent(self._refused, state, now - REFUSED_SECONDS)
         self._tries = _recent(self._tries, state, now - FORGIVEN)
+        since, begun = self._times(state, now)
         return Outlook(
-            state, now, seen, since=self._since(state), left=self._connections(state), tries=dict(self._tries),
+            state, now, seen, since=since, left=self._connections(state), tries=dict(self._tries),
             condemned=frozenset(self._condemned), lost=lost, frozen=self._frozen(state), refused=dict(self._refused),
-            begun={key: _seconds(rollout.at) for key, rollout in state.rollouts.items()},
-            answers=await self._callers.answers(state),
+            begun=begun, answers=await self._callers.answers(state),
             held={key: self._held.get(key, self._began) for key in state.networks},
         )  # fmt: skip
 
@@ -208,12 +216,25 @@ class Decider:
         if any(count == 0 and before.get(name) != 0 for name, count in self._left.items()):
             self._news.set()
 
-    def _since(self, state: Snapshot) -> dict[str, float]:
-        """When each node came into its phase, as far as its transaction is kept: else it was long ago."""
-        entries = self._view.entries
-        return {
-            name: _seconds(entries[node.tx].decided or "") for name, node in state.nodes.items() if node.tx in entries
+    def _times(self, state: Snapshot, now: float) -> tuple[dict[str, float], dict[str, float]]:
+        """When each node came into its phase, and each rollout into its state: when that was first seen here.
+
+        Times in the store do not say it: they may be of another leader's clock, or from before a long wait for the
+        database. So drains, soaks and canaries that a leader finds get their whole time anew.
+        """
+        if (before := self._outlook) is None:
+            timed = (one for one in state.nodes.values() if one.phase == DRAINING or state.rollout(one.key).active)
+            return {node.name: now for node in timed}, dict.fromkeys(state.rollouts, now)
+        nodes, rollouts = before.state.nodes, before.state.rollouts
+        since = {
+            name: before.since.get(name, 0.0) if name in nodes and nodes[name].tx == node.tx else now
+            for name, node in state.nodes.items()
         }
+        begun = {
+            key: before.begun[key] if key in rollouts and rollouts[key].at == rollout.at else now
+            for key, rollout in state.rollouts.items()
+        }
+        return since, begun
 
     async def _pursue(self, decision: Decision) -> None:
         try:
@@ -307,8 +328,3 @@ def _recent(tries: Mapping[str, Tries], state: Snapshot, since: float) -> dict[s
 
 def _revision(goal: StartGoal | TaskGoal) -> str:
     return f"{goal.platform}/{goal.network}/{goal.revision}"
-
-
-def _seconds(moment: str) -> float:
-    """RFC 3339 as seconds since 1970; long ago where nothing was noted."""
-    return datetime.fromisoformat(moment).timestamp() if moment else 0.0

@@ -121,6 +121,11 @@ class Engine:
         snapshot = self._view.snapshot({}, self._questions.present(), self._placed())
         return replace(snapshot, reserved=self.locks.taken(), cut=self.cut)
 
+    def gathering(self, state: Snapshot) -> bool:
+        """Whether members are missing in `state` that may only not have found this leader yet."""
+        early = asyncio.get_running_loop().time() < self._started + self._limits.start_grace
+        return early and not expected(state) <= state.present
+
     def _placed(self) -> dict[str, Mapping[str, Any]]:
         """The documents of nodes that running plans are about to start."""
         return {key: node for work in self._running.values() for key, node in work.placements.items()}
@@ -184,6 +189,7 @@ class Engine:
                 self._require_room()
             self._running[call_id] = work
             work.task = asyncio.create_task(self._work(work), name=f"call {call_id}")
+            work.task.add_done_callback(lambda task: task.cancelled() or task.exception())  # its caller may be gone
         return self._running[call_id]
 
     def _require_room(self) -> None:
@@ -445,7 +451,8 @@ class Engine:
         tx_id = f"{work.call.id}.{len(work.call.transactions) + 1}"
         named = replace(work.call, transactions=(*work.call.transactions, tx_id))
         work.call = await self._calls.save(named, durable=False)  # it reaches the disk with the transaction's record
-        return await self._runner.transact(tx_id, number, step.stamped(tx_id, work.call.subject, utc_now()), work.tell)
+        stamped = step.stamped(tx_id, work.call.subject, utc_now())
+        return await self._runner.transact(tx_id, number, stamped, work.tell, work.own)
 
     def _answer(self, work: Work, planned: Plan, state: str, error: Mapping[str, Any] | None) -> Mapping[str, Any]:
         call = work.call

@@ -199,8 +199,7 @@ class Leadership:
         self._present_at.update(dict.fromkeys(self._present(), now))
         self._standings = {standing.candidate.name: standing for standing in looks if standing is not None}
         seen = [standing.candidate for standing in self._standings.values()]
-        if not self._halt.why():
-            await self._appoint(seen, now)
+        await self._appoint(seen, now)
         await self._tell(seen)
         if self.status() != before:  # also where one leads after another: who waits has seen none meanwhile
             self._hub.changed()
@@ -308,7 +307,7 @@ class Leadership:
             self._usable_at = now
         missed = now - self._usable_at >= self._limits.leader_wait
         new = appoint(self._leader, seen, epoch=self._epoch, missed=missed)
-        if new is None:
+        if new is None or self._halt.why():
             return
         value = {**asdict(new), "incarnation": self._incarnation}
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -16,7 +17,7 @@ from odyssey.deciding.recommendations import Demand, Report
 from odyssey.model.thresholds import APP, EVENT
 from odyssey.orchestrator.questions import Questions
 from odyssey.state.view import StateView
-from rdmp.events import Event, EventLog, matches
+from rdmp.events import ORCHESTRATOR, Event, EventLog, matches
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
 
@@ -105,6 +106,8 @@ class Demands:
     def take(self, now: float) -> dict[str, Demand]:
         """What counts at a moment (seconds since 1970), by network."""
         networks = self._view.state().networks
+        if not self._read:
+            now = -math.inf  # a later takeover may prolong it
         self._said = {
             key: {name: one for name, one in said.items() if one.until > now}
             for key, said in self._said.items() if said and key in networks
@@ -116,6 +119,11 @@ class Demands:
             floors = {name: int(one.value) for name, one in said.items() if name not in metrics}
             found[key] = Demand(metrics, floors, key in self._woken)
         return found
+
+    def prolong(self, seconds: float) -> None:
+        """Let all that was said so far end so much later."""
+        for said in self._said.values():
+            said.update({name: _Said(one.value, one.until + seconds) for name, one in said.items()})
 
     def answered(self, key: str) -> None:
         """Forget the first packet of a network: it has a node now, or shall have none."""
@@ -144,6 +152,8 @@ class Demands:
         if event.topic == "platform.removed":
             gone = f"{event.data.get('platform')}/"
             self._said = {key: said for key, said in self._said.items() if not key.startswith(gone)}
+        elif event.topic == "orchestrator.leads" and event.publisher == ORCHESTRATOR:
+            self.prolong(event.data["clockAhead"])  # the times before it are of another clock
         # An older log has events that nobody checked.
         elif matches(_SCALING, event.topic) and schemas.valid("scaling-event", event.data):
             values = flat({f"{EVENT}{name}": value for name, value in event.data.get("metrics", {}).items()})

@@ -104,6 +104,8 @@ class Scaler:
         state, now = self._view.state(), time.time()
         networks = (network for platform in state.platforms.values() for network in platform.networks.values())
         self._reports.watch({network.key: metrics for network in networks if (metrics := watched(network))})
+        if halted := self._engine.halt.why():  # publishers may not be able to repeat what they said
+            self._demands.prolong(time.monotonic() - self.load.now)
         self.load = Load(time.monotonic(), dict(self._reports.newest), self._demands.take(now))
         self.standings = scale(state, self.load, self.standings, now)
         changing = {key: one for key, one in self.standings.items() if one.count != one.was}
@@ -112,7 +114,7 @@ class Scaler:
         for key in self.load.demands.keys() - changing.keys():
             if key not in self.standings or not self.standings[key].limit:
                 self._demands.answered(key)
-        if self._engine.halt.why():
+        if halted:
             return
         for key in changing.keys() - self._works.keys():
             self._began[key] = time.monotonic()

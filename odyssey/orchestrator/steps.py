@@ -28,6 +28,8 @@ Progress = Callable[[Mapping[str, Any]], None]
 _Packets = Mapping[int, int] | None
 _ALL = "all"
 """Stands for the ports of a switch whose counters cannot be read."""
+STALE_SECONDS = 10.0
+"""What odysseyd wants of its own accord is given up if the store takes longer to begin it: the need may be over."""
 _RATE_SECONDS = 1.0
 """Over how many seconds the packets of a port are counted."""
 
@@ -60,7 +62,9 @@ class StepRunner:
         self._epoch = epoch
         self._drain_poll = drain_poll
 
-    async def transact(self, tx_id: str, number: int, step: TransactionStep, progress: Progress) -> Outcome:
+    async def transact(
+        self, tx_id: str, number: int, step: TransactionStep, progress: Progress, own: bool = False
+    ) -> Outcome:
         """Run one transaction to its end. Each controller that is in step takes the part of `controller`."""
         record = TxRecord(
             id=tx_id, seq=0, epoch=self._epoch, revision=0, state="preparing", participants=step.participants,
@@ -79,8 +83,12 @@ class StepRunner:
         progress({"kind": "tx", **told, "state": "preparing", "participants": waiting})
         avoid: dict[str, str] = {}
         refusals: list[str] = []
+        loop = asyncio.get_running_loop()
+        stale = loop.time() + STALE_SECONDS
 
         def hear(news: TxProgress) -> None:
+            if own and news.kind == "created" and loop.time() > stale:
+                loop.call_soon(self.abort, tx_id, "the store was away; it is looked at anew")
             avoid.update(_in_the_way(news, record))
             refusals.extend(_tried(news))
             _tell(news, told, progress)

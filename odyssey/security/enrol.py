@@ -24,7 +24,7 @@ from typing import Any
 
 from odyssey.security.ca import CaError, CaUnavailable, CertificateAuthority
 from odyssey.security.ratelimit import RateLimiter, rate_key
-from odyssey.security.tokens import JoinTokens, TokenRefused
+from odyssey.security.tokens import JoinTokens
 from rdmp.frames import Decoder, FrameError, encode
 from rdmp.rpc import RpcError
 
@@ -87,6 +87,8 @@ class EnrolServer:
         self._authority = authority
         self._tokens = tokens
         self._context = context
+        self.check: Callable[[], None] = lambda: None
+        """Raises RpcError while no certificate can be put on record."""
         self._limits = limits or EnrolLimits()
         self._report = report
         self._rates = RateLimiter(self._limits.burst, self._limits.per_minute, self._limits.addresses)
@@ -203,7 +205,7 @@ class EnrolServer:
             return {"type": "error", "code": "bad_message", "message": "only `call` messages with an id are taken here"}
         try:
             result = await self._dispatch(message.get("method"), message.get("params"), address)
-        except (EnrolRefused, TokenRefused) as refused:
+        except RpcError as refused:
             _log.warning("enrolment: refused %s: %s", address, refused)
             return {"type": "reply", "id": call_id, "error": refused.to_json()}
         except Exception:
@@ -220,6 +222,7 @@ class EnrolServer:
             raise EnrolRefused("bad_message", "params must be an object")
         if method == "enrol.ca":
             return {"ca": self._authority.pem.decode()}
+        self.check()
         if method == "enrol.sign":
             return await self._sign(_texts(params), address)
         raise EnrolRefused("unknown_method", "there are enrol.ca and enrol.sign; everything else needs a certificate")

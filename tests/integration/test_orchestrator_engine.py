@@ -90,7 +90,7 @@ class Runner:
     async def copy(self, *_: Any) -> str | None:
         return await self.copied.get()
 
-    async def transact(self, tx: str, _number: int, step: TransactionStep, _told: Any) -> Outcome:
+    async def transact(self, tx: str, _number: int, step: TransactionStep, _told: Any, _own: bool) -> Outcome:
         await self.may_go_on.wait()
         record = await self._log.create(
             TxRecord(

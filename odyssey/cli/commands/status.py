@@ -14,6 +14,7 @@ from odyssey.cli.completion import known_names
 from odyssey.cli.exits import Exit, end
 from odyssey.cli.table import Column
 from odyssey.cli.text import since
+from rdmp.moment import rfc3339
 
 _PEERS = (
     Column("PEER", "name"),
@@ -26,6 +27,13 @@ _CONTROLLERS = (
     Column("ROLE", "role"),
     Column("IN STEP", "inStep"),
     Column("SWITCHES", "reach"),
+)
+_ORCHESTRATORS = (
+    Column("ORCHESTRATOR", "name"),
+    Column("ROLE", "role"),
+    Column("ADDRESS", "address"),
+    Column("RELEASE", "release", spare=1),
+    Column("COMMITS BEHIND", "behind"),
 )
 _COUNTS = (("open", "open"), ("committed", "committed"), ("aborted", "aborted"), ("in doubt", "inDoubt"))
 
@@ -49,10 +57,36 @@ def status(app: App, platform: str | None, check: str | None) -> None:
     grave = SEVERITIES[: SEVERITIES.index(check) + 1] if check else ()
     code = Exit.CHANGES if any(alarm["severity"] in grave for alarm in answer["alarms"]) else Exit.DONE
     app.out.answer(answer, code)
+    if answer.get("role") == "standby":
+        _show_standby(app, answer)
+        end(code)
     show_alarms(app.out, answer["alarms"])
     if whole:
         _show_rest(app, answer)
     end(code)
+
+
+def _show_standby(app: App, answer: Mapping[str, Any]) -> None:
+    app.out.line(f"{answer['name']} is a standby; only the leader knows what is wrong in the cluster")
+    if answer["alarms"]:
+        show_alarms(app.out, answer["alarms"])
+    app.out.heading("Cluster")
+    app.out.fields({"Name": answer["cluster"], "Epoch": answer["epoch"], **_store(answer)})
+    _show_orchestrators(app, answer)
+
+
+def _store(answer: Mapping[str, Any]) -> dict[str, str]:
+    """How a store stands that several orchestrators can share; nothing of SQLite."""
+    if (store := answer.get("store")) is None or store["kind"] == "sqlite":
+        return {}
+    away = f", away since {rfc3339(store['away']['since'])}" if store["away"] else ""
+    went_back = {"Went back": store["wentBack"]} if store["wentBack"] else {}
+    return {"Store": f"{store['kind']}, commit {store['commit']}{away}", **went_back}
+
+
+def _show_orchestrators(app: App, answer: Mapping[str, Any]) -> None:
+    rows = [{**row, "role": "leads" if row["leads"] else "standby"} for row in answer["orchestrators"]]
+    app.out.table(_ORCHESTRATORS, rows, "none", "Orchestrators")
 
 
 def _show_rest(app: App, answer: Mapping[str, Any]) -> None:
@@ -63,9 +97,12 @@ def _show_rest(app: App, answer: Mapping[str, Any]) -> None:
         "Epoch": answer.get("epoch"),
         "Incarnation": answer.get("incarnation"),
         "Index": answer.get("index"),
+        **_store(answer),
         "Leader": _leader(answer),
         "Transactions": ", ".join(f"{counts[key]} {label}" for label, key in _COUNTS if key in counts),
     })
+    if _store(answer):
+        _show_orchestrators(app, answer)
     if rows := answer.get("controllers"):
         rows = [{**row, "role": "leads" if row["leads"] else "follows"} for row in rows]
         app.out.table(_CONTROLLERS, rows, "none", "Controllers")

@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What a leader knows of its standbys and of its store, and tells of both."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from odyssey import __version__
+from odyssey.api.method import Answer, Asked, Params, answers
+from odyssey.api.standing import away_alarm, figures, own_status, row
+from odyssey.holder import enrol_address
+from odyssey.model.alarm import Alarm, Severity
+from odyssey.process import Process
+from odyssey.state.store import FencedError, Holder, Outage
+from rdmp.hub import Hub
+from rdmp.rpc import RpcError
+
+LOOK_SECONDS = 0.25
+SKEW_SECONDS = 60.0
+"""Clocks of orchestrators that differ by more are an alarm."""
+WENT_BACK_SECONDS = 3600.0
+"""How long it is an alarm that the database had lost commits."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Report:
+    """What a standby `said` last; by how many commits it was `behind` then, and its clock `ahead` in seconds."""
+
+    said: Params
+    behind: int
+    ahead: float
+
+    def row(self) -> Answer:
+        who = Holder(self.said["name"], self.said["address"])
+        return row(who, leads=False, release=self.said["release"], commit=self.said["commit"], behind=self.behind)
+
+
+class Orchestrators:
+    """A standby is known for as long as its connection stands. No takeover depends on any of this."""
+
+    def __init__(self, process: Process, hub: Hub) -> None:
+        self._process = process
+        self._store = process.store
+        self._hub = hub
+        self._reports: dict[str, _Report] = {}  # by the address of the connection
+        self._settled = time.monotonic() + process.config.limits.start_grace
+        self._went_back: Alarm | None = None
+
+    @answers("standby.report", "itself")
+    async def report(self, asked: Asked) -> Answer:
+        """A standby tells how it stands, and hears the same of the leader."""
+        if asked.peer.role != "orchestrator":
+            raise RpcError("forbidden", f"{asked.peer} is no orchestrator, and so no standby")
+        said, commit, now = asked.params, self._store.standing.commit or 0, time.time()
+        self._standbys()  # forgets those that have gone
+        self._reports[asked.peer.address] = _Report(said, max(0, commit - said["commit"]), said["time"] - now)
+        if "wentBack" in said:
+            self._tell_went_back(said["name"], said["wentBack"])
+        me = self._process.holder
+        return {"name": me.name, "address": me.address, "release": __version__, "commit": commit, "time": now}
+
+    def _standbys(self) -> list[_Report]:
+        connected = {peer.address for peer in self._hub.peers()}
+        self._reports = {address: one for address, one in self._reports.items() if address in connected}
+        return sorted(self._reports.values(), key=lambda one: str(one.said["name"]))
+
+    def status(self) -> Answer:
+        """Its fields of `status`."""
+        me, standing = self._process.holder, self._store.standing
+        first = row(me, leads=True, release=__version__, commit=standing.commit, behind=0)
+        return {**own_status(me, standing, leads=True), "orchestrators": [first, *map(_Report.row, self._standbys())]}
+
+    def enrolment(self) -> str | None:
+        """The enrolment addresses of all, with commas, for a token outlives a takeover; None if ours is not known."""
+        own = enrol_address(self._process.config)
+        return ",".join(filter(None, [own, *(one.said.get("enrol") for one in self._standbys())])) if own else None
+
+    def alarms(self) -> Iterator[Alarm]:
+        """What is wrong with the store and with the standbys."""
+        standing, standbys = self._store.standing, self._standbys()
+        yield from away_alarm(standing, "nothing is changed, replaced or scaled")
+        if self._went_back is not None:
+            yield self._went_back
+        if self._process.shared and not standbys and time.monotonic() > self._settled:
+            remedy = "start a second odysseyd on this store, or run `odysseyctl status` where one should be"
+            yield Alarm(Severity.MINOR, f"orchestrator/{self._process.holder.name}", "no standby is connected", remedy)
+        for one in standbys:
+            subject = f"orchestrator/{one.said['name']}"
+            if "away" in one.said and standing.outage is None:
+                text = f"it cannot take over, for it does not reach the store: {one.said['away']}"
+                yield Alarm(Severity.MAJOR, subject, text, "look at its way to the database, and at its [store] url")
+            if abs(one.ahead) > SKEW_SECONDS:
+                text = f"its clock is {abs(one.ahead):.0f} s {'ahead of' if one.ahead > 0 else 'behind'} the leader's"
+                yield Alarm(Severity.MINOR, subject, text, "set both by NTP: tokens, sessions and holds end by them")
+
+    async def figures(self) -> Iterable[Metric]:
+        """Its metrics."""
+        found = list(figures(self._store.standing, self._hub.epoch, leads=True))
+        if self._process.shared:
+            able = sum("away" not in one.said for one in self._standbys())
+            text = "Whether the database has lost commits within the last hour."
+            found.append(GaugeMetricFamily("odyssey_orchestrator_standbys", "Standbys that could take over.", able))
+            found.append(GaugeMetricFamily("odyssey_store_went_back", text, self._went_back is not None))
+        return found
+
+    async def watch(self) -> None:
+        """Tell what happens to the store by events, until cancelled."""
+        outage: Outage | None = None
+        while True:
+            standing = self._store.standing
+            if standing.outage is not None:
+                self._while_away()
+            elif outage is not None:
+                seconds = round(time.time() - outage.since, 1)
+                self._hub.announce("store.returned", {"seconds": seconds, "reason": outage.reason})
+            if self._went_back is not None and time.time() - (self._went_back.since or 0) > WENT_BACK_SECONDS:
+                self._went_back = None
+            if standing.went_back is not None and standing.went_back not in self._process.told:
+                self._process.told.add(standing.went_back)
+                self._tell_went_back(self._process.holder.name, standing.went_back)
+            outage = standing.outage
+            await asyncio.sleep(LOOK_SECONDS)
+
+    def _while_away(self) -> None:
+        self._hub.changed()  # who waits for a participant is otherwise woken when its event has been stored
+        # A leader that alone is cut off from the database would refuse clients for ever that its successor could serve.
+        # Only now is a participant believed: otherwise the store knows better.
+        if (fenced := self._hub.fenced()) and not self._process.overtaken.done():
+            name, epoch = min(fenced.items())
+            self._process.overtaken.set_result(FencedError(f"{name} obeys another orchestrator, under epoch {epoch}"))
+
+    def _tell_went_back(self, name: str, text: str) -> None:
+        self._hub.announce("store.went-back", {"name": name, "reason": text})
+        subject, remedy = f"store/{self._store.standing.kind}", "make its replication synchronous (docs/stores.md)"
+        self._went_back = Alarm(Severity.MAJOR, subject, f"{name} saw it go back: {text}", remedy, time.time())

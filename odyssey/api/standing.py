@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""How an orchestrator and its store stand, as `status`, alarms and metrics tell it on leader and standby alike."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import asdict
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from odyssey import __version__
+from odyssey.api.method import Answer
+from odyssey.model.alarm import Alarm, Severity
+from odyssey.state.store import Holder, Standing
+
+
+def own_status(me: Holder, standing: Standing, *, leads: bool) -> Answer:
+    """The fields of `status` about whoever answers."""
+    away = asdict(standing.outage) if standing.outage else None
+    return {
+        "name": me.name, "role": "leader" if leads else "standby", "release": __version__,
+        "store": {"kind": standing.kind, "commit": standing.commit, "away": away, "wentBack": standing.went_back},
+    }  # fmt: skip
+
+
+def row(
+    who: Holder, *, leads: bool, release: str | None = None, commit: int | None = None, behind: int | None = None
+) -> Answer:
+    """One of the `orchestrators` of `status`; None is what whoever answers does not know."""
+    return {
+        "name": who.name, "address": who.address, "leads": leads, "release": release, "commit": commit,
+        "behind": behind,
+    }  # fmt: skip
+
+
+def away_alarm(standing: Standing, consequence: str) -> Iterator[Alarm]:
+    """The alarm of a store that is away, if it is."""
+    if (outage := standing.outage) is not None:
+        text = f"the store is away, so {consequence}: {outage.reason}"
+        remedy = "bring the database back; odysseyd needs no restart, and nodes serve on meanwhile"
+        yield Alarm(Severity.CRITICAL, f"store/{standing.kind}", text, remedy, outage.since)
+
+
+def figures(standing: Standing, epoch: int, *, leads: bool) -> Iterator[Metric]:
+    """The metrics of every orchestrator."""
+    yield GaugeMetricFamily("odyssey_orchestrator_leads", "Whether this orchestrator leads.", leads)
+    yield GaugeMetricFamily("odyssey_orchestrator_epoch", "Rises with each takeover.", epoch)
+    yield GaugeMetricFamily("odyssey_store_away", "Whether the database does not serve it.", bool(standing.outage))
+    if standing.commit is not None:
+        yield GaugeMetricFamily("odyssey_store_commit", "The newest commit that it knows.", standing.commit)
