@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Any
 
+from rdmp.endpoints import Endpoint
 from rdmp.settings import KnownAddress, Rule, Settings
 
 _Wait = Annotated[float, Rule("a number from 0.5 to 3600", (int, float), lambda value: 0.5 <= value <= 3600, float)]
@@ -69,6 +70,19 @@ class StoreSettings:
     """Hourly exports that are kept in `state_dir/backup`."""
 
 
+_LogServer = Annotated[Endpoint, Rule("tls:HOST:PORT", (str,), lambda text: text.startswith("tls:"), Endpoint.parse)]
+
+
+@dataclass(frozen=True, slots=True)
+class AuditSettings:
+    """Where audit records are shipped. Files that are left out are those of `pki_dir`."""
+
+    syslog: _LogServer | None = None
+    syslog_ca: Path | None = None
+    syslog_cert: Path | None = None
+    syslog_key: Path | None = None
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config(Settings):
     """Everything that odysseyd needs to start."""
@@ -86,6 +100,7 @@ class Config(Settings):
     name: str = "odysseyd"
     store: StoreSettings = field(default_factory=StoreSettings)
     limits: OrchestratorLimits = field(default_factory=OrchestratorLimits)
+    audit: AuditSettings = field(default_factory=AuditSettings)
     roles: Mapping[str, Any] = field(default_factory=dict)
     """Read by `odyssey.api.roles`; empty means its defaults."""
 

@@ -156,7 +156,7 @@ async def _equip(process: Process, stack: contextlib.AsyncExitStack) -> None:
     """Start what leader and standby have alike; the store is open."""
     config = process.config
     process.parts.append(Export(process.store, config.cluster))
-    spawn(stack, process.backups.run)
+    spawn(stack, process.backups.run, process.witness.run)
     await process.revocations.load()
     spawn(stack, process.revocations.follow)
     metrics = serving(config, process.figures, process.posts, process.revocations)

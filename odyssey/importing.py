@@ -4,12 +4,17 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 from pathlib import Path
 
+from odyssey.audit.witness import Witness
 from odyssey.config import Config
 from odyssey.state.backup import BackupError, read, restore
 from odyssey.state.opening import make_store
+from odyssey.state.store import StoreError
+
+_log = logging.getLogger(__name__)
 
 
 async def import_file(path: Path, config: Config) -> None:
@@ -23,6 +28,10 @@ async def import_file(path: Path, config: Config) -> None:
         stack.push_async_callback(store.close)
         await store.open()
         await restore(store, backup, config.cluster, config.name, 2 * (config.store.lease + config.store.timeout))
+        try:
+            await Witness(config, store).imported()
+        except (OSError, ValueError, StoreError) as error:
+            _log.warning("the import is not signed, so other orchestrators may report a damaged audit log: %s", error)
     contents = backup.contents
     print(
         f"imported the backup of {backup.time[:19]}Z: {len(contents.documents)} documents, {len(contents.events)} "

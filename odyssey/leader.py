@@ -11,6 +11,7 @@ import logging
 from odyssey.api.access import Access
 from odyssey.api.alarms import Alarms
 from odyssey.api.alerts import Alerts
+from odyssey.api.audit import Audit
 from odyssey.api.bus import Bus
 from odyssey.api.cabling import Cabling
 from odyssey.api.deciding import Deciding
@@ -29,6 +30,7 @@ from odyssey.api.scaling import Scaling
 from odyssey.api.scaling_events import ScalingEvents
 from odyssey.api.secrets import Secrets
 from odyssey.api.volumes import Volumes
+from odyssey.audit.recorder import STRANGER
 from odyssey.config import Config
 from odyssey.orchestrator.calls import CallBook
 from odyssey.orchestrator.certificates import Certificates
@@ -81,15 +83,18 @@ class Leader:
         self.calls = CallBook(store)
         self.revocations = process.revocations
         self.sessions = Sessions(store)
+        self.audit = Audit(config, store, process.witness)
 
     async def start(self, stack: contextlib.AsyncExitStack, standby: contextlib.AsyncExitStack) -> None:
         """Take up what the leader before left, then end the `standby` and serve until `stack` is closed."""
         await self._load()
         self._wire_hub()
+        stack.push_async_callback(self.audit.close)
         stack.push_async_callback(self._close)
         self._wire_engine()
         self._wire_answers()
         self._wire_access()
+        self._wire_audit()
         self._wire_standbys()
         self._wire_security()
         self.api.open(self.parts, forwarding(self.questions), self.inside)
@@ -116,7 +121,7 @@ class Leader:
     def _wire_hub(self) -> None:
         config, view = self.config, self.view
         self.scaling = ScalingEvents(view, self.roles, config.limits.scaling_events)
-        self.api = Api(view, self.roles, self.scaling, self.halt)
+        self.api = Api(view, self.roles, self.scaling, self.halt, self.audit.recorder)
         identity = Identity(config.cluster, "orchestrator", config.name)
         self.hub = Hub(identity, self.decisions, self.events, self.api, self.epoch, view.incarnation, config.rdmp)
 
@@ -155,7 +160,7 @@ class Leader:
             Scaling(self.scaler, self.decider, questions),
         ]  # fmt: skip
         runs = Runs(engine, hub, config.limits.run_time)
-        self.inside = Inside(view, self.events, hub, self.roles, runs, engine.starting)
+        self.inside = Inside(view, self.events, hub, self.roles, runs, engine.starting, self.audit.recorder)
         self.process.metrics.append(Figures(view, questions, self.scaling, self.scaler).now)
         self.process.posts["/alerts"] = Alerts(self.scaling, hub, self.halt).post
 
@@ -170,6 +175,13 @@ class Leader:
         access = Access(self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store))
         self.parts.append(access)
         self.works += [access.notices.run, lambda: self.sessions.sweep(self.hub.identity.subject)]
+
+    def _wire_audit(self) -> None:
+        self.parts.append(self.audit)
+        self.works.append(self.audit.run)
+        self.queries.sections.append(self.audit.status)
+        self.alarms.sources.append(self.audit.alarms)
+        self.process.metrics.append(self.audit.figures)
 
     def _wire_security(self) -> None:
         config = self.config
@@ -199,6 +211,7 @@ class Leader:
             report = functools.partial(hub.publish, "peer.joined")
             enrolment = EnrolServer(self.authority, self.tokens, context, report=report)
             enrolment.check = self.halt.check_store
+            enrolment.refused = functools.partial(self.audit.recorder.refused, STRANGER)
             await enrolment.serve(*config.enrol_listen)
             stack.push_async_callback(enrolment.close)
 

@@ -14,6 +14,7 @@ from typing import Any
 
 from prometheus_client import Metric
 
+from odyssey.audit.witness import Witness
 from odyssey.config import Config
 from odyssey.security.revocation import Revocations
 from odyssey.state.backups import Backups
@@ -42,6 +43,11 @@ class Process:
     """Webhooks at the metrics port, by path."""
     contexts: list[ssl.SSLContext] = field(default_factory=list)
     """Those that show our certificate."""
+
+    @functools.cached_property
+    def witness(self) -> Witness:
+        """Checks the audit log as it grows."""
+        return Witness(self.config, self.store)
 
     @functools.cached_property
     def backups(self) -> Backups:

@@ -10,7 +10,7 @@ from typing import Any
 from rdmp.roles import JOINING_ROLES
 from rdmp.rpc import ProgressSender, RpcError
 from rdmp.streams import Stream
-from rdmp.tls import Caller
+from rdmp.tls import Caller, Identity
 
 
 class RpcHandler(ABC):
@@ -25,6 +25,9 @@ class RpcHandler(ABC):
     async def stream(self, peer: Caller, method: str, params: Mapping[str, Any], stream: Stream) -> Mapping[str, Any]:
         """Answer a call of `peer` that opened a stream, which ends with the answer; the rest as `call`."""
         raise RpcError("unknown_method", f"there is no stream {method} here")
+
+    def refused(self, peer: Identity | None, address: str, code: str, text: str) -> None:  # noqa: B027
+        """The hub has refused a connection or a message; ``peer`` is None if it has proved no name. Must not block."""
 
     def may_publish(self, peer: Caller, topic: str, data: Mapping[str, Any]) -> bool:
         """Tell whether ``peer`` may publish this (topics of the hub itself, tx, peer and hub, nobody may).

@@ -72,6 +72,7 @@ class _Peer:
 
     origin: Origin
     identity: Caller | None = None  # once it is admitted
+    proved: Identity | None = None
     name: str = ""
     boot: str = ""
     since: float = 0.0
@@ -318,7 +319,9 @@ class Hub(SessionOwner):
             peer.identity = Caller(self.identity.cluster, "operator", name, origin.address)
             return
         try:
-            peer.identity = self.gate.enter(peer_certificate(session.info("ssl_object")), origin.address)
+            certificate = peer_certificate(session.info("ssl_object"))
+            peer.proved = certificate.identity
+            peer.identity = self.gate.enter(certificate, origin.address)
         except IdentityError as error:
             session.refuse("forbidden", str(error))
         except RpcError as error:
@@ -349,6 +352,8 @@ class Hub(SessionOwner):
     def session_refused(self, session: Session, code: str, text: str) -> None:
         """Count what a peer was refused."""
         self._refusals.add(code, f"{session.label}: {text}")
+        if (peer := self._sessions.get(session)) is not None:
+            self._handler.refused(peer.identity or peer.proved, peer.origin.address, code, text)
 
     def session_closed(self, session: Session, reason: str) -> None:
         for listener in self._listeners:

@@ -100,6 +100,19 @@ groups:
         annotations:
           summary: "a decided transaction is not carried out everywhere"
           description: "See: odysseyctl bus tx"
+      - alert: OdysseyAuditNotShipped
+        expr: odyssey_audit_unshipped_records > 100
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "the log server lacks {{ $value }} audit records"
+          description: "See: odysseyctl status"
+      - alert: OdysseyAuditDamaged
+        expr: odyssey_audit_damaged > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "the audit log was changed in the database"
+          description: "See: odysseyctl audit verify"
       - alert: OdysseyCertificateEnds
         expr: odyssey_certificate_end_time_seconds - time() < 14 * 86400
         for: 1m

@@ -3,25 +3,29 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
+from odyssey.api.accounting import carry_out, is_question, named
 from odyssey.api.inside import Inside
 from odyssey.api.method import Answer, Asked, Method, Params, Progress, Rpc, answers, methods_of
 from odyssey.api.publishing import misuse
 from odyssey.api.roles import AccessRole, Forbidden, Permission, authorise, permits
 from odyssey.api.scaling_events import PREFIX, ScalingEvents, check_topic
+from odyssey.audit.recorder import STRANGER, Recorder
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.halt import Halt
 from odyssey.security.tokens import DEFAULT_LIFETIME, JoinTokens, TokenRefused
+from odyssey.state.audit import calling
 from odyssey.state.store import FencedError, StoreError
 from odyssey.state.view import StateView
 from rdmp.handler import RpcHandler
 from rdmp.rpc import RpcError, check_call
 from rdmp.streams import Stream
-from rdmp.tls import Caller
+from rdmp.tls import Caller, Identity
 
 _log = logging.getLogger(__name__)
 
@@ -105,7 +109,10 @@ class Api(RpcHandler):
     serves nobody before that.
     """
 
-    def __init__(self, view: StateView, roles: tuple[AccessRole, ...], scaling: ScalingEvents, halt: Halt) -> None:
+    def __init__(
+        self, view: StateView, roles: tuple[AccessRole, ...], scaling: ScalingEvents, halt: Halt, recorder: Recorder
+    ) -> None:
+        self._recorder = recorder
         self._halt = halt
         self._scaling = scaling
         self._view = view
@@ -135,24 +142,45 @@ class Api(RpcHandler):
 
     async def call(self, peer: Caller, method: str, params: Params, progress: Progress) -> Answer:
         """Answer one RPC of `peer`: schema first, then role. Raises RpcError with a code and a text for people."""
-        check_call("odysseyd-methods", method, params)
-        rpc, answer = self._methods[method]
+        with self._accounted(peer, "odysseyd-methods", method, params):
+            rpc, answer = self._methods[method]
+            self._admit(peer, rpc, params)
+            asked = Asked(peer, params, progress)
+            return await carry_out(self._recorder, peer.subject, rpc, params, lambda: answer(asked))
+
+    @contextlib.contextmanager
+    def _accounted(self, peer: Caller, schema: str, method: str, params: Params) -> Iterator[None]:
+        """Check the form of a call, and record it if it is refused; a question only if it is forbidden."""
+        service, on = method, ""
+        with calling(peer.subject, peer.address, peer.groups):
+            try:
+                check_call(schema, method, params)
+                service, on = named(method, params)
+                yield
+            except RpcError as error:
+                asks = method == "logs" or (method in self._methods and is_question(self._methods[method][0]))
+                if error.code == "forbidden" or not asks:
+                    self._recorder.refused(peer.subject, peer.address, service, error, on)
+                raise
+
+    def refused(self, peer: Identity | None, address: str, code: str, text: str) -> None:
+        self._recorder.refused(peer.subject if peer else STRANGER, address, "connection", RpcError(code, text))
+
+    def _admit(self, peer: Caller, rpc: Rpc, params: Params) -> None:
         if rpc.scope != "itself":
-            authorise(peer, Permission(method, *self._concerned(rpc, params)), self._roles)
+            authorise(peer, Permission(rpc.name, *self._concerned(rpc, params)), self._roles)
         if rpc.effect == "changes":
             self._halt.check()
         elif rpc.effect == "writes":
             self._halt.check_store()
-        return await answer(Asked(peer, params, progress))
 
     async def stream(self, peer: Caller, method: str, params: Params, stream: Stream) -> Answer:
         """Answer a stream of `peer`."""
         assert self._inside is not None, "opened before the hub serves"
-        if method == "run":
-            self._halt.check()
-        elif method != "logs":  # nobody enters a node while that cannot be put on record
-            self._halt.check_store()
-        return await self._inside.stream(peer, method, params, stream)
+        with self._accounted(peer, "node-streams", method, params):
+            if method == "run":
+                self._halt.check()
+            return await self._inside.stream(peer, method, params, stream)
 
     def _concerned(self, rpc: Rpc, params: Params) -> tuple[str, str]:
         """Platform and network to which an answer is confined; a method that is not so confined concerns all of them.

@@ -3,18 +3,22 @@
 
 from __future__ import annotations
 
+import functools
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from odyssey.api.accounting import carry_out
 from odyssey.api.events import farewell
+from odyssey.api.method import Rpc
 from odyssey.api.roles import AccessRole, Permission, authorise
 from odyssey.api.runs import Runs, told
+from odyssey.audit.recorder import Recorder
 from odyssey.state.view import StateView
 from rdmp.events import EventLog
 from rdmp.hub import Hub
-from rdmp.rpc import PeerAbsent, RpcError, check_call
+from rdmp.rpc import PeerAbsent, RpcError
 from rdmp.streams import Stream, relay
 from rdmp.texts import similar
 from rdmp.tls import Caller
@@ -41,7 +45,7 @@ class Inside:
 
     def __init__(
         self, view: StateView, events: EventLog, hub: Hub, roles: tuple[AccessRole, ...], runs: Runs,
-        starting: Callable[[str], Json | None],
+        starting: Callable[[str], Json | None], recorder: Recorder,
     ) -> None:  # fmt: skip
         """`starting` gives the document of a node that is not decided yet, such as that of a task."""
         self._starting = starting
@@ -50,14 +54,15 @@ class Inside:
         self._hub = hub
         self._roles = roles
         self._runs = runs
+        self._recorder = recorder
 
     async def stream(self, peer: Caller, method: str, params: Json, near: Stream) -> Json:
-        """Answer one stream of `peer` for as long as it lasts. Raises RpcError."""
-        check_call("node-streams", method, params)
+        """Answer one stream of `peer`, whose parameters were checked, for as long as it lasts. Raises RpcError."""
         by = f"{peer.role}/{peer.name}"
+        recording = functools.partial(carry_out, self._recorder, by, Rpc(method), params)
         if method == "run":
             authorise(peer, Permission(method, params["platform"], params["network"]), self._roles)
-            return await self._runs.run(by, params, near)
+            return await recording(lambda: self._runs.run(by, params, near))
         node = params["node"]
         place = await self._place(node, gone=method == "logs", before=params.get("gone", False))
         # Of a node that there never was only who may see those of every platform is told so.
@@ -66,6 +71,10 @@ class Inside:
         if place is None:
             meant = similar(node, [str(one["node"]) for one in self._view.values("node/")])
             raise RpcError("not_found", f"there is no node {node} (odysseyctl node ls){meant}")
+        return await recording(lambda: self._enter(by, method, params, place, near))
+
+    async def _enter(self, by: str, method: str, params: Json, place: _Place, near: Stream) -> Json:
+        node = params["node"]
         if place.gone:
             params = {**params, "gone": True, "follow": False}
         _log.info("%s uses %s on %s", by, method, node)

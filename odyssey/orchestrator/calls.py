@@ -6,11 +6,13 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, fields, replace
-from typing import Any
+from dataclasses import dataclass, field, fields, replace
+from typing import Any, cast
 
+from odyssey.state.audit import Result, account
+from odyssey.state.chain import Account
 from odyssey.state.decisions import utc_now
-from odyssey.state.store import Conflict, Document, Set, Store
+from odyssey.state.store import Conflict, Document, Set, Store, encode
 from rdmp.rpc import RpcError
 
 PREFIX = "call/"
@@ -36,9 +38,13 @@ class Call:
     answer: Mapping[str, Any] | None = None
     created: str = ""
     revision: int = 0
+    by: str = field(default="", compare=False)
+    """Who has taken it up again, if not `subject`."""
+    begun: bool = field(default=False, compare=False)
+    """Whether this attempt has its audit record."""
 
     def document(self) -> dict[str, Any]:
-        """The stored form: every field but the revision."""
+        """The stored form: the fields up to `created`."""
         return {name: getattr(self, name) for name in _STORED}
 
     @classmethod
@@ -47,13 +53,41 @@ class Call:
         return cls(**{**found.value, "transactions": tuple(found.value["transactions"])}, revision=found.revision)
 
 
-_STORED = tuple(item.name for item in fields(Call) if item.name != "revision")
+_STORED = tuple(item.name for item in fields(Call) if item.name not in ("revision", "by", "begun"))
 
 
 def digest(request: Mapping[str, Any]) -> str:
     """SHA-256 of what the call asks for (its options and its id left out)."""
     asked = {key: request[key] for key in ("SYSServiceID", "data")}
     return hashlib.sha256(json.dumps(asked, sort_keys=True, separators=(",", ":")).encode()).hexdigest()
+
+
+def concerns(request: Mapping[str, Any]) -> str:
+    """What a call is about, for its audit records: `shop/app`, `h1`."""
+    system = request["data"][0]["System"]
+    platform = system.get("platform") or system.get("document", {}).get("platform")
+    names = (part.get("name") for key, part in system.items() if key[0].isupper())
+    return "/".join(name for name in (platform, *names) if isinstance(name, str))
+
+
+def _without_documents(value: Any) -> Any:
+    """Documents are long, and their variables may be secret."""
+    if not isinstance(value, Mapping):
+        return value
+    return {key: "..." if key == "document" else _without_documents(inner) for key, inner in value.items()}
+
+
+def _account(call: Call) -> Account:
+    request, tx = call.request, call.transactions[-1] if call.transactions else ""
+    if call.state == "running":
+        result, text = "begun", f"{encode(_without_documents(request['data'][0]['System']))} sha256:{call.digest}"
+    else:  # further lines of an error quote values
+        error = (call.answer or {}).get("error", {}) if call.state != "interrupted" else {}
+        result, text = call.state, error.get("message", "").partition("\n")[0]
+    return account(
+        call.by or call.subject, request["SYSServiceID"], result=cast(Result, result), on=concerns(request), text=text,
+        call=call.id, tx=tx,
+    )  # fmt: skip
 
 
 class CallBook:
@@ -91,15 +125,16 @@ class CallBook:
                 f"call id {call.id} was used before for something else; choose another id "
                 f"(odysseyctl call show {call.id} tells what it was)",
             )
-        return found
+        return replace(found, by=subject)
 
     async def save(self, call: Call, *, durable: bool = True) -> Call:
-        """Store `call` over the revision it was read at. Raises Conflict."""
+        """Store `call` over the revision it was read at, and account for its beginning or end. Raises Conflict."""
         if not call.request:
             return call
         change = Set(PREFIX + call.id, call.document(), expect=call.revision)
-        written = await self._store.commit(change, durable=durable)
-        return replace(call, revision=written.revision)
+        news = call.state != "running" or (call.goal is not None and not call.begun)
+        written = await self._store.commit(change, [_account(call)] if news else (), durable=durable)
+        return replace(call, revision=written.revision, begun=call.begun or news)
 
     async def end(self, call: Call, state: str, answer: Mapping[str, Any]) -> None:
         """Store how a call ended, and forget the oldest ones beyond what is kept."""

@@ -42,6 +42,7 @@ from odyssey.planning.steps import (
 )
 from odyssey.planning.watching import stands
 from odyssey.services import Wish, handle
+from odyssey.state.audit import recorded
 from odyssey.state.decisions import utc_now
 from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
@@ -252,12 +253,14 @@ class Engine:
             if work.call.goal is None:  # nothing was begun, so the id may be used again with better input
                 await self._calls.forget(work.call)
             elif error.code != "stopping":  # the next odysseyd finds it running and knows that it was cut off
-                await self._broke_off(call_id, error.code, str(error))
+                await self._broke_off(work, error.code, str(error))
+            if work.call.begun:
+                recorded(error)
             raise
         except Exception as error:
             _log.exception("call %s failed inside; repeat it with the same id to take it up again", call_id)
             told = f"a fault of odysseyd, see its log: {type(error).__name__}: {error}"
-            await self._broke_off(call_id, "internal", told)
+            await self._broke_off(work, "internal", told)
             raise
         finally:
             self._running.pop(call_id, None)
@@ -265,16 +268,16 @@ class Engine:
             for tell in self.on_end if work.call.transactions else ():
                 tell()
 
-    async def _broke_off(self, call_id: str, code: str, message: str) -> None:
+    async def _broke_off(self, work: Work, code: str, message: str) -> None:
         """Store that nobody works on a call any more, which ended otherwise than by an answer."""
-        call = await self._calls.find(call_id)
+        call = await self._calls.find(work.call.id)
         if call is not None and call.state == "running":
             error = {"code": code, "message": message}
             answer = {
                 "id": call.id, "state": "failed", "index": self._view.index, "nodes": [], "error": error,
                 "transactions": self._view.summaries(call.transactions),
             }  # fmt: skip
-            await self._calls.end(call, "failed", answer)
+            await self._calls.end(replace(call, by=work.call.by), "failed", answer)
 
     async def _carry_out(self, work: Work, goal: Goal, planned: Plan, before: Snapshot) -> Mapping[str, Any]:
         end = End()

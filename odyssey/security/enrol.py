@@ -91,6 +91,8 @@ class EnrolServer:
         """Raises RpcError while no certificate can be put on record."""
         self._limits = limits or EnrolLimits()
         self._report = report
+        self.refused: Callable[[str, str, RpcError], None] = lambda *_: None
+        """Is told address, service and error of each refusal."""
         self._rates = RateLimiter(self._limits.burst, self._limits.per_minute, self._limits.addresses)
         self._addresses: Counter[str] = Counter()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -207,6 +209,7 @@ class EnrolServer:
             result = await self._dispatch(message.get("method"), message.get("params"), address)
         except RpcError as refused:
             _log.warning("enrolment: refused %s: %s", address, refused)
+            self.refused(address, "enrol", refused)
             return {"type": "reply", "id": call_id, "error": refused.to_json()}
         except Exception:
             _log.exception("enrolment: the request of %s failed", address)

@@ -76,7 +76,7 @@ class JoinTokens:
         secret = secrets.token_bytes(_SECRET_BYTES)
         digest = hashlib.sha256(secret).hexdigest()
         record = TokenRecord(_token_id(digest), digest, role, name, created=now, expires=now + lifetime, series=series)
-        await self._store.add(record)
+        await self._store.add(record, by)
         text = f"ODY1-{self._fingerprint}-{base64.b32encode(secret).decode()}"
         return IssuedToken(text, record.id, role, name, record.expires)
 
@@ -87,7 +87,8 @@ class JoinTokens:
             raise TokenRefused("cluster", "this token belongs to another cluster (its CA fingerprint is not ours)")
         digest = hashlib.sha256(secret).hexdigest()
         record = await self._store.find(_token_id(digest))
-        if record is None or not hmac.compare_digest(record.digest, digest):
+        # Whoever can write to the database must not get the certificate that signs the audit log.
+        if record is None or record.role not in JOINING_ROLES or not hmac.compare_digest(record.digest, digest):
             raise TokenRefused("unknown", f"this token is not known here; {_another(role, name)}")
         if (record.role, record.name) != (role, name):
             raise TokenRefused(

@@ -20,6 +20,7 @@ GROUPS = 32
 GROUP_BYTES = 64
 """With these bounds a record stays below the 8 kB that log servers take (RFC 5425, 4.3.1)."""
 
+_RECORDED = "it is in the audit log"
 _caller: ContextVar[Mapping[str, Any]] = ContextVar("caller")
 
 
@@ -49,7 +50,17 @@ def account(
         "time": rfc3339(time.time()), "result": result, "text": _cut(text, TEXT_BYTES),
         "groups": [_cut(group, GROUP_BYTES) for group in sorted(groups)[:GROUPS]],
     }  # fmt: skip
-    return Account({key: value for key, value in fields.items() if value})
+    return Account({key: value for key, value in fields.items() if value or key in ("subject", "service")})
+
+
+def recorded(error: Exception) -> None:
+    """Mark an error that has its record, so that the dispatcher adds none which calls it a refusal."""
+    error.add_note(_RECORDED)
+
+
+def was_recorded(error: Exception) -> bool:
+    """Whether an error is so marked."""
+    return _RECORDED in getattr(error, "__notes__", ())
 
 
 def _cut(text: str, most: int) -> str:

@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from odyssey.state.audit import account
 from odyssey.state.store import Conflict, Set, Store
 from odyssey.state.view import Entry, StateView
 from rdmp.decisionlog import DecisionLog
@@ -169,7 +170,8 @@ class StoreDecisionLog(DecisionLog):
         note = {"operator": operator, "reason": reason, "participants": list(participants)}
         notes = [*self._notes.get(tx, ()), {"time": now, **note}]
         event = NewEvent("tx.heuristic", {"tx": tx, "decision": record.state, **note}, now)
-        await self._store.commit(Set(HEURISTIC + tx, {"record": record.to_json(), "notes": notes}), [event])
+        deed = account(operator, "tx.resolve", on=",".join(participants), tx=tx, text=f"{record.state}: {reason}")
+        await self._store.commit(Set(HEURISTIC + tx, {"record": record.to_json(), "notes": notes}), [event, deed])
         self._view.given_up[tx] = record
         self._notes[tx] = notes
 

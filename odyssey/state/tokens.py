@@ -7,9 +7,12 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from odyssey.state.audit import account
 from odyssey.state.store import Conflict, Set, Store
 
 PREFIX = "token/"
+_NAMED = 8
+"""Digits of its id by which audit records name a token."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,9 +49,11 @@ class TokenStore:
     def __init__(self, store: Store) -> None:
         self._store = store
 
-    async def add(self, record: TokenRecord) -> None:
-        """Store a new record durably."""
-        await self._store.commit(Set(PREFIX + record.id, record.to_json(), expect=0))
+    async def add(self, record: TokenRecord, by: str) -> None:
+        """Store a new record durably; `by` has asked for it."""
+        text = f"token {record.id[:_NAMED]}, good for {record.expires - record.created:g} s"
+        deed = account(by, "token.create", on=f"{record.role}/{record.name}", text=text)
+        await self._store.commit(Set(PREFIX + record.id, record.to_json(), expect=0), [deed])
 
     async def find(self, token_id: str) -> TokenRecord | None:
         """The record, or None."""
@@ -65,8 +70,9 @@ class TokenStore:
         if found is None or found.value["used"] is not None:
             return False
         value = {**found.value, "used": used, "usedBy": used_by}
+        deed = account(f"{value['role']}/{value['name']}", "join", address=used_by, text=f"token {token_id[:_NAMED]}")
         try:
-            await self._store.commit(Set(found.key, value, expect=found.revision))
+            await self._store.commit(Set(found.key, value, expect=found.revision), [deed])
         except Conflict:
             return False
         return True

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import schemas
-from odyssey.config import Config, OrchestratorLimits
+from odyssey.config import AuditSettings, Config, OrchestratorLimits
 from odyssey.daemon import running
 from odyssey.security.ca import CertificateAuthority
 from rdmp.client import Client
@@ -193,6 +193,7 @@ class Orchestra:
         self.rdmp: dict[str, Any] = dict(RDMP)
         self.roles: dict[str, Any] = {}
         self.limits = LIMITS
+        self.audit = AuditSettings()
         self.metrics_listen: tuple[str, int] | None = None
         self.enrol_listen: tuple[str, int] | None = None
         self._stack = contextlib.AsyncExitStack()
@@ -204,6 +205,7 @@ class Orchestra:
             unix_socket=self.folder / "odysseyd.sock", tls_listen=("127.0.0.1", self.port),
             enrol_listen=self.enrol_listen,
             limits=self.limits, rdmp=Limits(**self.rdmp), roles=self.roles, metrics_listen=self.metrics_listen,
+            audit=self.audit,
         )  # fmt: skip
         self.hub = await self._stack.enter_async_context(running(config))
 

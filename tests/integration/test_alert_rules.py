@@ -33,6 +33,8 @@ SERIES = {
     'odyssey_switch_connected{switch="sw1", instance="a"}': ("1+0", "0+0"),
     'odyssey_switch_connected{switch="sw1", instance="b"}': ("0+0", "0+0"),
     "odyssey_transaction_in_doubt_seconds": ("1+0", "0+60"),
+    "odyssey_audit_unshipped_records": ("2+0", "200+0"),
+    "odyssey_audit_damaged": ("0+0", "1+0"),
     "odyssey_certificate_end_time_seconds": ("9000000+0", "90000+0"),
 }
 """First value and step a minute: while all is well, and while everything is wrong."""

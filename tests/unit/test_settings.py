@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 import tomllib
-from dataclasses import fields, is_dataclass
+from dataclasses import fields, is_dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -97,6 +97,8 @@ def test_the_documentation_explains_every_setting_and_names_its_default(kind: ty
             continue
         if is_dataclass(default):
             assert {one.name for one in fields(default)} == set(document[table])
+            without = [one.name for one in fields(default) if getattr(default, one.name) is None]
+            default = replace(default, **{name: getattr(getattr(shown, item.name), name) for name in without})  # type: ignore[type-var]
         else:
             assert item.name in document if item.name == "roles" else item.name in document[table]
         if default and f"{item.name} =" not in REQUIRED[kind]:

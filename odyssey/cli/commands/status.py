@@ -100,6 +100,7 @@ def _show_rest(app: App, answer: Mapping[str, Any]) -> None:
         **_store(answer),
         "Leader": _leader(answer),
         "Transactions": ", ".join(f"{counts[key]} {label}" for label, key in _COUNTS if key in counts),
+        **({"Audit": _audit(answer["audit"])} if "audit" in answer else {}),
     })
     if _store(answer):
         _show_orchestrators(app, answer)
@@ -108,6 +109,12 @@ def _show_rest(app: App, answer: Mapping[str, Any]) -> None:
         app.out.table(_CONTROLLERS, rows, "none", "Controllers")
     peers = [{**peer, "since": since(peer.get("since"))} for peer in answer["peers"]]
     app.out.table(_PEERS, peers, "nobody", "Connected")
+
+
+def _audit(log: Mapping[str, Any]) -> str:
+    syslog = log["syslog"]
+    shipping = f"{syslog['server']} is {syslog['behind']} behind" if syslog else "not shipped"
+    return f"at record {log['records']}, signed at {log['signed']}; {shipping}"
 
 
 def _leader(answer: Mapping[str, Any]) -> str:

@@ -17,12 +17,14 @@ from tests.unit.planning.worlds import ROOT, Json, inventory, network, opening, 
 METHODS = tuple(name for name in schemas.names() if name.endswith("-methods"))
 OURS = (
     "platform", "inventory", "service-call", "event", "netconf-operation", "agent-answers", *METHODS,
-    "scaling-event", "thresholds", "session", "revocation", "workflow",
+    "scaling-event", "thresholds", "session", "revocation", "workflow", "audit-record",
 )  # fmt: skip
 
-OPEN = {"event": ("#/$defs/",), "controller-methods": ("#/$defs/nic", "#/$defs/lldp"), "agent-answers": ("#",)}
+OPEN = {
+    "event": ("#/$defs/",), "controller-methods": ("#/$defs/nic", "#/$defs/lldp"), "agent-answers": ("#",),
+    "audit-record": ("#",), "session": ("#",), "revocation": ("#",),
+}  # fmt: skip
 """What programs tell each other of what they saw: it may grow."""
-OPEN |= {"session": ("#",), "revocation": ("#",)}
 
 
 def subschemas(node: Any, path: str = "#") -> Iterator[tuple[str, Json]]:

@@ -14,7 +14,7 @@ class MemoryTokenStore(TokenStore):
     def __init__(self) -> None:
         self._records: dict[str, TokenRecord] = {}
 
-    async def add(self, record: TokenRecord) -> None:
+    async def add(self, record: TokenRecord, by: str) -> None:
         self._records[record.id] = record
 
     async def find(self, token_id: str) -> TokenRecord | None:

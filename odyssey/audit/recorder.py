@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Audit records that belong to no other commit: deeds outside the store, and refusals."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+import uuid
+from collections import Counter
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+
+from odyssey.orchestrator.halt import Halt
+from odyssey.security.ratelimit import rate_key
+from odyssey.state.audit import NAME_BYTES, Result, account, recorded, was_recorded
+from odyssey.state.chain import Account
+from odyssey.state.store import Store, StoreError
+from rdmp.rpc import RpcError
+
+STRANGER = "unknown"
+"""The subject of whoever has proved no name."""
+WINDOW_SECONDS = 600.0
+PAUSE_SECONDS = 0.2
+"""Between two commits, so that a flood does not take the disk from others."""
+RETRY_SECONDS = 2.0
+_MOST_WAITING = 50_000
+_OTHERS = "others"
+_KINDS = 16
+"""Pairs of service and code that are counted by name for each source."""
+_UNSURE = frozenset({"failed", "internal", "peer_absent", "stopping", "store_failed", "timeout"})
+"""Codes of errors after which something may have been done."""
+_log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class _Quota:
+    """In one window, each of so many `sources` gets a record for so many `different` refusals; the rest is counted."""
+
+    sources: int
+    different: int
+    told: dict[str, set[tuple[str, str]]] = field(default_factory=dict)
+    counted: dict[str, Counter[str]] = field(default_factory=dict)
+
+    def admits(self, source: str, kind: str, on: str) -> bool:
+        if source not in self.told and len(self.told) >= self.sources:
+            source = _OTHERS
+        told = self.told.setdefault(source, set())
+        if (kind, on) not in told and len(told) < self.different:
+            told.add((kind, on))
+            return True
+        counts = self.counted.setdefault(source, Counter())
+        counts[kind if kind in counts or len(counts) < _KINDS else _OTHERS] += 1
+        return False
+
+    def close(self) -> dict[str, str]:
+        """End the window; returns what was only counted, by source."""
+        counted, self.counted, self.told = self.counted, {}, {}
+        return {
+            source: f"{counts.total()} more: " + ", ".join(f"{count} {kind}" for kind, count in counts.most_common())
+            for source, counts in counted.items()
+        }
+
+
+class Recorder:
+    """What waits here is bounded: while the store takes nothing, no window ends."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._waiting: list[Account] = []
+        self._news = asyncio.Event()
+        # Apart, because addresses cost nothing: strangers must not use up the room of those who have a name.
+        self._named = _Quota(sources=1000, different=20)
+        self._strangers = _Quota(sources=16, different=3)
+
+    def refused(self, subject: str, address: str, service: str, error: RpcError, on: str = "") -> None:
+        """Record an error, without waiting. Its faults are left out: they quote values, which may be secret."""
+        if was_recorded(error):
+            return
+        host = address.rpartition(":")[0].strip("[]") if address.count(":") == 1 or "]" in address else address
+        quota, source = (self._strangers, rate_key(host)) if subject == STRANGER else (self._named, subject)
+        if quota.admits(source, f"{service[:NAME_BYTES]} ({error.code})", on[:NAME_BYTES]):
+            self._add(account(subject, service, result=_result(error), on=on, text=_told(error), address=address))
+
+    @contextlib.asynccontextmanager
+    async def deed(self, subject: str, service: str, on: str, text: str, *, wait: bool) -> AsyncIterator[list[str]]:
+        """Record that something begins, and then its end, with the words that were put in the list.
+
+        With `wait` the beginning is durable first, or RpcError is raised.
+        """
+        call = uuid.uuid4().hex[:12]
+        result: Result = "interrupted"
+        said: list[str] = []
+        begun = account(subject, service, result="begun", on=on, text=text, call=call)
+        try:
+            if wait or len(self._waiting) > _MOST_WAITING:
+                Halt(self._store).check_store()
+                await self._store.commit(None, [begun])
+            else:
+                self._add(begun)
+        except StoreError as error:
+            raise RpcError("refused", f"nothing was done, because it cannot be recorded: {error}") from error
+        try:
+            yield said
+            result = "done"
+        except Exception as error:
+            result = "failed"
+            recorded(error)
+            said.append(_told(error) if isinstance(error, RpcError) else type(error).__name__)
+            raise
+        finally:
+            self._add(account(subject, service, result=result, on=on, text=" ".join(said), call=call))
+
+    def _add(self, step: Account) -> None:
+        self._waiting.append(step)
+        self._news.set()
+
+    async def run(self) -> None:
+        """Write until cancelled."""
+        end = time.monotonic() + WINDOW_SECONDS
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(end - time.monotonic()):
+                    await self._news.wait()
+            try:
+                await self.flush()
+            except StoreError as error:
+                _log.warning("%d audit records wait for the store: %s", len(self._waiting), error)
+                await asyncio.sleep(RETRY_SECONDS)
+                continue
+            if time.monotonic() >= end:
+                self.sum_up()
+                end = time.monotonic() + WINDOW_SECONDS
+            await asyncio.sleep(PAUSE_SECONDS)
+
+    def sum_up(self) -> None:
+        """End the window, with one record for each source whose refusals were counted."""
+        for subject, text in self._named.close().items():
+            self._add(account(subject, "audit.refusals", result="refused", text=text))
+        for address, text in self._strangers.close().items():
+            self._add(account(STRANGER, "audit.refusals", result="refused", text=text, address=address))
+
+    async def flush(self) -> None:
+        """Write what waits. Raises StoreError, and keeps it then."""
+        steps, self._waiting = self._waiting, []
+        self._news.clear()
+        try:
+            if steps:
+                await self._store.commit(None, steps)
+        except StoreError:
+            self._waiting[:0] = steps
+            self._news.set()
+            raise
+
+
+def _result(error: RpcError) -> Result:
+    return "failed" if error.code in _UNSURE else "refused"
+
+
+def _told(error: RpcError) -> str:
+    return f"{error.code}: {error.message}"
