@@ -5,27 +5,27 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Self
 
 from rdmp.client import Client, Subscription
-from rdmp.endpoints import Endpoint
+from rdmp.endpoints import Endpoint, several
 from rdmp.events import Event
 from rdmp.limits import Limits
 from rdmp.rpc import PeerAbsent, RpcError, RpcTimeout
 from rdmp.tls import TlsFiles
 
-_AGAIN = frozenset({"overloaded", "internal", "stopping", "replaced"})
+_AGAIN = frozenset({"overloaded", "internal", "stopping", "replaced", "store_away"})
 """Codes after which the same thing may succeed a moment later."""
 
 
 class _Connected:
     """A client that is made again, with jittered growing pauses, when its connection is lost."""
 
-    def __init__(self, endpoint: Endpoint, tls: TlsFiles | None, limits: Limits | None) -> None:
+    def __init__(self, endpoint: Endpoint | Sequence[Endpoint], tls: TlsFiles | None, limits: Limits | None) -> None:
         self.limits = limits or Limits()
-        self._endpoint = endpoint
+        self._endpoints = several(endpoint)
         self._tls = tls
         self._client: Client | None = None
         self._connecting = asyncio.Lock()
@@ -36,10 +36,10 @@ class _Connected:
         """Return a connected client; raises what ``Client.connect`` raises, and RpcError ``closed`` after ``close``."""
         async with self._connecting:  # of two that connect at once, one connection would belong to nobody
             if self._closed:
-                raise RpcError("closed", f"the connection to {self._endpoint} was closed here")
+                raise RpcError("closed", f"the connection to {', '.join(map(str, self._endpoints))} was closed here")
             if self._client is None:
                 client = Client(self.limits)
-                await client.connect(self._endpoint, self._tls)
+                await client.connect(self._endpoints, self._tls)
                 self._client = client
             return self._client
 
@@ -77,8 +77,9 @@ class Publisher(_Connected):
     """Publishes events, each at least once: repeated after a lost connection, so it may be there twice."""
 
     def __init__(
-        self, endpoint: Endpoint, tls: TlsFiles | None = None, *, patience: float = 60.0, limits: Limits | None = None
-    ) -> None:
+        self, endpoint: Endpoint | Sequence[Endpoint], tls: TlsFiles | None = None, *, patience: float = 60.0,
+        limits: Limits | None = None,
+    ) -> None:  # fmt: skip
         """``patience`` is how long one event is tried, in seconds."""
         super().__init__(endpoint, tls, limits)
         self._patience = patience
@@ -116,7 +117,7 @@ class Subscriber(_Connected, AsyncIterator[Event]):
 
     def __init__(
         self,
-        endpoint: Endpoint,
+        endpoint: Endpoint | Sequence[Endpoint],
         topics: Iterable[str],
         tls: TlsFiles | None = None,
         *,

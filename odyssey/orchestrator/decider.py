@@ -85,6 +85,9 @@ class Decider:
 
     async def run(self) -> None:
         """Loop until cancelled."""
+        # Members can connect only from now on, and the start may have waited long for the store.
+        self._engine.started = self._hosts.started = asyncio.get_running_loop().time()
+        self._excuse()
         listening = asyncio.create_task(self._listen(), name="news for the decider")
         try:
             while True:

@@ -66,7 +66,7 @@ class Engine:
         self._runner = runner
         self._limits = limits
         self._running: dict[str, Work] = {}
-        self._started = asyncio.get_running_loop().time()
+        self.started = asyncio.get_running_loop().time()
         self.locks = LockTable(view.held)
         self.waits: Mapping[str, str] = {}
         """By network, why it is not as wanted yet although nobody works on it."""
@@ -96,7 +96,7 @@ class Engine:
         if over and call.answer is not None:  # what others wanted since is not taken back by a repeat
             return call.answer
         if call.state != "running":
-            self.halt.check()
+            self.halt.check(f"call {call.id} stays {call.state}, and nothing more was done")
         call = replace(call, request=request)  # whoever takes it up again may have other options
         if (stored := call.goal) is not None:
             wish = replace(wish, goal=lambda _: Goal.from_json(stored))
@@ -124,7 +124,7 @@ class Engine:
 
     def gathering(self, state: Snapshot) -> bool:
         """Whether members are missing in `state` that may only not have found this leader yet."""
-        early = asyncio.get_running_loop().time() < self._started + self._limits.start_grace
+        early = asyncio.get_running_loop().time() < self.started + self._limits.start_grace
         return early and not expected(state) <= state.present
 
     def _placed(self) -> dict[str, Mapping[str, Any]]:
@@ -222,7 +222,7 @@ class Engine:
 
     async def _snapshot(self, work: Work) -> Snapshot:
         """The state for a plan; an admission does not wait for what hosts have for new nodes. Raises PlanRefused."""
-        if (grace := self._started + self._limits.start_grace) > asyncio.get_running_loop().time():
+        if (grace := self.started + self._limits.start_grace) > asyncio.get_running_loop().time():
             await self._questions.wait_for(expected(self._view.state()), grace)
         if work.wish.prompt and not work.wish.goal(known := self._known(work, {})).asks_hosts(known):
             return known

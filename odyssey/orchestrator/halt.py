@@ -10,6 +10,7 @@ from rdmp.moment import rfc3339
 from rdmp.rpc import RpcError
 
 STORE_AWAY = "store_away"
+_NOTHING = "nothing was done"
 Reason = Callable[[], str | None]
 """Tells from memory why nothing may be changed now, and what to do about it; None if it has no objection."""
 
@@ -29,21 +30,21 @@ class Halt:
         """The first reason that holds, for people; None if changes may be made."""
         return next(filter(None, (reason() for reason in self._reasons.values())), None)
 
-    def check(self) -> None:
-        """Raise RpcError unless the cluster may be changed."""
+    def check(self, outcome: str = _NOTHING) -> None:
+        """Raise RpcError unless the cluster may be changed; its text begins with `outcome`."""
         for code, reason in self._reasons.items():
-            _refuse(code, reason())
+            _refuse(code, reason(), outcome)
 
     def check_store(self) -> None:
         """Raise RpcError unless the store takes writes."""
-        _refuse(STORE_AWAY, self._away())
+        _refuse(STORE_AWAY, self._away(), _NOTHING)
 
     def _away(self) -> str | None:
         if (outage := self._store.standing.outage) is None:
             return None
-        return f"the store is away since {rfc3339(outage.since)}: {outage.reason}"
+        return f"the store is away since {rfc3339(outage.since, 3)}: {outage.reason}"
 
 
-def _refuse(code: str, why: str | None) -> None:
+def _refuse(code: str, why: str | None, outcome: str) -> None:
     if why is not None:
-        raise RpcError(code, f"nothing was done: {why}")
+        raise RpcError(code, f"{outcome}: {why}")

@@ -51,7 +51,7 @@ class Witnesses:
         self._unanswered: Counter[str] = Counter()
         self._cut: dict[str, tuple[float, str]] = {}  # since when, and how that is known
         self._next_look = 0.0
-        self._began = asyncio.get_running_loop().time()
+        self.started = asyncio.get_running_loop().time()
 
     async def health(self) -> Mapping[str, Mapping[str, Any]]:
         """How the nodes of each host are, as its agent tells.
@@ -92,7 +92,7 @@ class Witnesses:
 
     def silent(self) -> frozenset[str]:
         """The hosts of the inventory whose agent is away."""
-        if asyncio.get_running_loop().time() - self._began < START_SECONDS:
+        if asyncio.get_running_loop().time() - self.started < START_SECONDS:
             return frozenset()
         return frozenset(self._hosts()) - self._questions.agents()
 

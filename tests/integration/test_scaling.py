@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -98,6 +99,24 @@ async def test_a_hold_and_an_event_outlive_a_restart(orchestra: Orchestra) -> No
     assert (await explained(orchestra, wanted=5, count=1))["hold"]["until"] is None
     await scale(orchestra, "auto", hold=0)
     await explained(orchestra, admitted=5, hold=None)
+
+
+async def test_an_event_keeps_its_time_under_a_leader_whose_clock_is_ahead(
+    orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert orchestra.hub is not None
+    await orchestra.hub.publish("scaling.shop.app", {"atLeast": 2, "seconds": 600}, "publisher/orders")
+    await orchestra.hub.publish("orchestrator.leads", {"clockAhead": 3600})
+    await explained(orchestra, admitted=2, standby=2)
+    await orchestra.stop()
+    clock = time.time
+    monkeypatch.setattr(time, "time", lambda: clock() + 3600)
+    await orchestra.start()
+
+    async def counts() -> bool:
+        return "publisher/orders" in str(await explained(orchestra))
+
+    await until(counts)
 
 
 async def test_an_admission_that_hangs_is_explained_before_its_deadline(orchestra: Orchestra) -> None:

@@ -183,6 +183,7 @@ async def test_one_that_is_configured_alike_stands_by_and_a_restarted_leader_wai
     shown = await site.run("odysseyctl", "--socket", f"{twin.folder}/odysseyd.sock", "status", stdout=PIPE)
     second = await site.run("odysseyd", "--config", f"{o1.folder}/odysseyd.toml")
     assert o1.address in (await shown.communicate())[0].decode() and await second.wait() == 78
+    await tells_what_standbys_report(o1)
 
     o1.process.kill()
     await o1.process.wait()
@@ -192,6 +193,18 @@ async def test_one_that_is_configured_alike_stands_by_and_a_restarted_leader_wai
     assert (await o1.process.wait(), await twin.process.wait()) == (0, 0)
     await twin.start("leader")  # o1 has resigned
     assert (await twin.ask("status"))["epoch"] == 3
+
+
+async def tells_what_standbys_report(leader: Orchestrator) -> None:
+    said = {"name": "o3", "address": "", "release": "9", "commit": 0, "time": 0, "away": "no", "wentBack": "7 is gone"}
+    with pytest.raises(RpcError, match="is no orchestrator"):
+        await leader.ask("standby.report", **said)
+    async with Client() as client:
+        await client.connect(servers(leader.address), pki_files(leader.folder / "pki"))
+        await client.call("standby.report", said)
+        alarms = str(await leader.ask("alarm.list"))
+    assert all(text in alarms for text in ("7 is gone", "cannot take over", "behind the leader's"))
+    await leader.shows(lambda status: len(status["orchestrators"]) == 2)
 
 
 async def test_while_the_store_is_away_questions_are_answered_and_new_changes_refused(

@@ -79,7 +79,7 @@ def _store(answer: Mapping[str, Any]) -> dict[str, str]:
     """How a store stands that several orchestrators can share; nothing of SQLite."""
     if (store := answer.get("store")) is None or store["kind"] == "sqlite":
         return {}
-    away = f", away since {rfc3339(store['away']['since'])}" if store["away"] else ""
+    away = f", away since {rfc3339(store['away']['since'], 3)}" if store["away"] else ""
     went_back = {"Went back": store["wentBack"]} if store["wentBack"] else {}
     return {"Store": f"{store['kind']}, commit {store['commit']}{away}", **went_back}
 

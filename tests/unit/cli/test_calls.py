@@ -409,6 +409,21 @@ def test_a_lost_connection_is_found_again_and_the_same_id_repeated(ctl: Ctl, dae
     assert result.stderr.count("connected again") == 2
 
 
+def test_a_call_goes_on_when_odysseyd_stops_and_starts_as_a_standby(ctl: Ctl, daemon: FakeDaemon) -> None:
+    codes = ["stopping", "not_leading"]
+
+    def restarting(_: Call) -> dict[str, Any]:
+        if codes:
+            raise RpcFault(codes.pop(0), "o2 leads")
+        return DONE
+
+    daemon.answers["service.call"] = restarting
+    assert ctl("network", "scale", "shop/app", "3").exit_code == 0
+    codes += ["stopping", *["not_leading"] * 100]
+    result = ctl("--reconnect", "1s", "network", "scale", "shop/app", "3")
+    assert result.exit_code == 5 and "o2 leads" in result.stderr and "The work may go on" in result.stderr
+
+
 def test_a_refusal_after_a_restart_is_tried_again(
     ctl: Ctl, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
