@@ -75,6 +75,8 @@ class Listener:
 
     async def close(self) -> None:
         """Stop accepting; sessions stay."""
+        if not self._task.done():  # else asyncio accepts one that comes in this turn, for a future that is cancelled
+            self._loop.remove_reader(self._socket)
         self._task.cancel()
         waiting, self._waiting = self._waiting, deque()
         for task in self._handshakes:
