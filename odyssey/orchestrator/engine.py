@@ -88,6 +88,14 @@ class Engine:
         wish = handle(request)
         if request.get("options", {}).get("dryRun"):
             return await self._planned(Work(Call(request["id"], "", subject, request), wish, may_hear_of))
+        # Its document is written also if the caller leaves while the store is away; then it has to run.
+        work = await asyncio.shield(self._accept(request, subject, wish, may_hear_of))
+        return await work.watch(listener) if isinstance(work, Work) else work
+
+    async def _accept(
+        self, request: Mapping[str, Any], subject: str, wish: Wish, may_hear_of: MayHearOf
+    ) -> Work | Mapping[str, Any]:
+        """The running work of a call, or its answer if it is over."""
         await self._require_unused(request["id"])
         if (call := await self._calls.repeated(request)) is None:
             self.halt.check()
@@ -101,12 +109,11 @@ class Engine:
         if (stored := call.goal) is not None:
             wish = replace(wish, goal=lambda _: Goal.from_json(stored))
         try:
-            work = self._start(Work(call, wish, may_hear_of))
+            return self._start(Work(call, wish, may_hear_of))
         except RpcError:
             if call.goal is None:  # nothing of it was begun: whoever repeats it says it all again
                 await self._calls.forget(call)
             raise
-        return await work.watch(listener)
 
     async def _require_unused(self, call_id: str) -> None:
         """See that a new call has transactions of its own: those of one that is no longer kept may still stand."""

@@ -260,6 +260,17 @@ async def test_draining_nodes_of_an_absent_host_cost_nothing_and_are_settled_whe
     assert await world.kept() == kept
 
 
+async def test_a_call_runs_although_its_caller_left_while_it_was_being_stored(world: World) -> None:
+    calling = asyncio.create_task(world.call("setInventory", "left", {"document": inventory(3)}))
+    await asyncio.sleep(0)
+    calling.cancel()
+
+    async def done() -> bool:
+        return (call := await world.calls.find("left")) is not None and call.state == "done"
+
+    await until(done)
+
+
 async def test_calls_beyond_the_limit_leave_nothing(world: World) -> None:
     await world.apply(platform({"app": network(1)}))
     world.runner.may_go_on.clear()

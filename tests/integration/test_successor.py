@@ -66,6 +66,7 @@ async def test_the_standby_node_of_a_host_that_has_not_dialled_in_yet_is_not_rep
     await orchestra.stop()
     await orchestra.leave(late)
     await orchestra.start()
+    await until(lambda: orchestra.hub and len(orchestra.hub.connected("agent", "controller")) == len(HOSTS))
     await looks()
     await orchestra.join(late)
     await looks()
