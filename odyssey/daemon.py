@@ -66,9 +66,9 @@ async def _run(config: Config) -> None:
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
             fenced = next((fence.result() for fence in fences if fence.done()), None)
             notify("STOPPING=1")
-            life.cancel()
             if isinstance(fenced, LostError):  # only this process has what the database lost
                 await process.backups.rescue()
+            life.cancel()
             _end_at_the_latest(EXIT_FENCED if fenced else daemon.EXIT_FAILED)
             with contextlib.suppress(asyncio.CancelledError):
                 await life
@@ -157,6 +157,7 @@ async def _equip(process: Process, stack: contextlib.AsyncExitStack) -> None:
     config = process.config
     process.parts.append(Export(process.store, config.cluster))
     spawn(stack, process.backups.run, process.witness.run)
+    process.metrics.append(process.backups.figures)
     await process.revocations.load()
     spawn(stack, process.revocations.follow)
     metrics = serving(config, process.figures, process.posts, process.revocations)

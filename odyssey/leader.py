@@ -29,6 +29,7 @@ from odyssey.api.runs import Runs
 from odyssey.api.scaling import Scaling
 from odyssey.api.scaling_events import ScalingEvents
 from odyssey.api.secrets import Secrets
+from odyssey.api.settling import Settling
 from odyssey.api.volumes import Volumes
 from odyssey.audit.recorder import STRANGER
 from odyssey.config import Config
@@ -39,8 +40,10 @@ from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.images import Images
+from odyssey.orchestrator.latecomers import Latecomers
 from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
+from odyssey.orchestrator.restoration import Restoration
 from odyssey.orchestrator.scaler import Scaler
 from odyssey.orchestrator.steps import StepRunner
 from odyssey.process import Process, Work, spawn
@@ -97,9 +100,11 @@ class Leader:
         self._wire_audit()
         self._wire_standbys()
         self._wire_security()
+        self._wire_restoring()
         self.api.open(self.parts, forwarding(self.questions), self.inside)
         _log.info("leading %s under epoch %d, state at index %d", self.config.cluster, self.epoch, self.view.index)
-        await self._recover()
+        await self.leadership.load()
+        await self.restoration.start()
         await standby.aclose()
         await self._serve(stack)
         spawn(stack, *self.works)
@@ -127,11 +132,11 @@ class Leader:
 
     def _wire_engine(self) -> None:
         hub, view, limits, halt = self.hub, self.view, self.config.limits, self.halt
-        leadership = self.leadership = Leadership(hub, self.store, view, self.decisions, limits, self.epoch, halt)
+        leadership = self.leadership = Leadership(hub, self.store, view, self.decisions, limits, halt)
         questions = self.questions = Questions(hub, limits.agent_timeout, leadership.spokesman)
         images = self.images = Images(hub, view, questions)
         couriers = self.couriers = Couriers(view, questions, limits.settle_interval)
-        runner = StepRunner(hub, questions, leadership, images, couriers, self.epoch, limits.drain_poll)
+        runner = StepRunner(hub, questions, leadership, images, couriers, limits.drain_poll)
         engine = self.engine = Engine(view, self.calls, questions, runner, limits, halt)
         self.decider = Decider(engine, view, questions, hub, leadership, images, couriers, limits.settle_interval)
         self.scaler = Scaler(engine, view, questions, hub, self.events)
@@ -140,7 +145,7 @@ class Leader:
 
     def _wire_answers(self) -> None:
         config, hub, view, questions, engine = self.config, self.hub, self.view, self.questions, self.engine
-        self.bus = Bus(self.epoch, view, self.decisions, hub)
+        self.bus = Bus(view, self.decisions, hub)
         certificates = Certificates(hub, config.pki_dir)
         self.works.append(certificates.watch)
         cabling = Cabling(view, questions)
@@ -149,7 +154,7 @@ class Leader:
             config.state_dir, config.limits.start_grace,
         )  # fmt: skip
         self.queries = Queries(
-            config.cluster, self.epoch, view, self.calls, questions, hub, self.leadership.status, alarms,
+            config.cluster, view, self.calls, questions, hub, self.leadership.status, alarms,
             lambda: engine.cut,
         )  # fmt: skip
         calls = ServiceCalls(engine, self.roles)
@@ -191,8 +196,19 @@ class Leader:
         )
         self.parts.append(Joining(self.tokens, self.orchestrators.enrolment))
 
+    def _wire_restoring(self) -> None:
+        store, view, hub, limits = self.store, self.view, self.hub, self.config.limits
+        restoration = self.restoration = Restoration(store, view, self.decisions, hub, self._recover)
+        self.latecomers = Latecomers(store, view, hub, self.engine, limits.settle_interval)
+        self.halt.add("restored", restoration.why)
+        self.parts.append(Settling(store, hub, restoration, limits.start_grace))
+        self.works += [restoration.run, self.latecomers.run]
+        self.queries.sections.append(lambda: {"restored": restoration.mark})
+        self.process.metrics.append(restoration.figures)
+        self.alarms.sources += [restoration.alarms, self.latecomers.alarms, self.process.backups.alarms]
+
     async def _recover(self) -> None:
-        await self.leadership.load()
+        await self.latecomers.load()
         await self.hub.recover()
         for record in self.view.unfinished():
             self.bus.carry_out(record.id)

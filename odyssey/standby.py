@@ -148,6 +148,8 @@ class Standby(RpcHandler):
             said["away"] = clip(standing.outage.reason)
         if standing.went_back is not None and standing.went_back not in self._process.told:
             said["wentBack"] = clip(standing.went_back)
+        if (failure := self._process.backups.failure) is not None:
+            said["backupFails"] = clip(failure)
         heard = await client.call("standby.report", said)
         schemas.check("odysseyd-methods#/properties/standby.report", heard)
         self._heard = heard
@@ -175,6 +177,7 @@ class Standby(RpcHandler):
     def _alarms(self) -> Iterator[Alarm]:
         standing = self._standing()
         yield from away_alarm(standing, "this standby cannot take over")
+        yield from self._process.backups.alarms()
         if self._unreached and standing.leader is not None:
             text = f"the leader cannot be reached from here: {self._unreached}"
             remedy = "if it lives, see that its [odysseyd] advertise is an address that others reach"

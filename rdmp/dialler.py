@@ -72,6 +72,10 @@ class Dialler(SessionOwner):
     def lost(self, session: Session, reason: str) -> None:
         """An established connection has ended."""
 
+    def completed(self, hello: Hello) -> Hello:
+        """Return the hello with what only a subclass knows."""
+        return hello
+
     def session_opened(self, session: Session) -> None:
         if (secure := session.info("ssl_object")) is not None:
             try:
@@ -83,7 +87,8 @@ class Dialler(SessionOwner):
                 session.close(str(error))
                 return
         versions = (PROTOCOL_OLDEST, PROTOCOL_VERSION)
-        session.send(Hello(versions, self.me.name, self.me.role, BOOT, self._epoch, told_limits(self.limits)))
+        hello = Hello(versions, self.me.name, self.me.role, BOOT, self._epoch, told_limits(self.limits))
+        session.send(self.completed(hello))
 
     def session_message(self, session: Session, message: Message) -> None:
         if session.established:

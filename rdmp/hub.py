@@ -14,7 +14,8 @@ from typing import Any
 
 from rdmp.decisionlog import DecisionLog
 from rdmp.events import ORCHESTRATOR, Event, EventBus, EventLog
-from rdmp.gate import REVIEW_SECONDS, SHUT_OUT_SECONDS, Gate, hello_refusal
+from rdmp.fence import Fence
+from rdmp.gate import REVIEW_SECONDS, Gate, hello_refusal
 from rdmp.handler import RpcHandler
 from rdmp.limits import Limits
 from rdmp.listener import Listener, listen_loopback, listen_tcp, listen_unix
@@ -106,7 +107,6 @@ class Hub(SessionOwner):
         self._handler = handler
         self._incarnation = incarnation
         self._clock = clock
-        self._fenced: dict[str, tuple[float, int]] = {}  # who refuses us: when it last came, the epoch it has seen
         self._listeners: list[Listener] = []
         self._sessions: dict[Session, _Peer] = {}
         self._participants: dict[str, Session] = {}
@@ -114,6 +114,7 @@ class Hub(SessionOwner):
         self._refusals = Refusals()
         self._tasks: set[asyncio.Task[None]] = set()
         self._bus = EventBus(events, self.limits, clock)
+        self.fence = Fence(self._bus.announce, clock)
         self._transactions = Transactions(
             log, epoch, self.limits, self._send_to, self._bus.announce, self._bus.news.tell
         )
@@ -172,6 +173,8 @@ class Hub(SessionOwner):
         the caller does not stop the transaction.  Raises ValueError for a wrong record, RpcError ``overloaded``, and
         what ``DecisionLog.create`` raised.
         """
+        if self.fence.suspended:
+            raise RpcError("restored", "no transaction begins while the store is restored")
         return await self._transactions.execute(record, on_progress, grace)
 
     def drop(self, peer: str, reason: str) -> None:
@@ -205,6 +208,16 @@ class Hub(SessionOwner):
         To be called once before serving; returns when everything is decided.
         """
         await self._transactions.recover(await self._log.open())
+
+    async def suspend(self) -> None:
+        """Drive no transaction and answer no inquiry: the log may lack decisions that participants have carried out."""
+        self.fence.suspended = True
+        await self._transactions.close()
+
+    def resume(self, epoch: int, incarnation: str) -> None:
+        """Go on under an epoch above all that were seen; ``recover`` has to follow."""
+        self.epoch = self._transactions.epoch = epoch
+        self._incarnation, self.fence.suspended = incarnation, False
 
     # RPC and events
 
@@ -289,8 +302,7 @@ class Hub(SessionOwner):
 
     def fenced(self) -> Mapping[str, int]:
         """Return the participants that obey us no more and still try to connect, each with the epoch it has seen."""
-        since = self._clock() - SHUT_OUT_SECONDS
-        return {name: epoch for name, (when, epoch) in self._fenced.items() if when >= since}
+        return self.fence.refused()
 
     # Sessions
 
@@ -333,6 +345,8 @@ class Hub(SessionOwner):
             self._hello(session, peer, message)
             return
         match message:
+            case Inquire() if peer.participant and (self.fence.suspended or peer.name in self.fence.unanswered):
+                pass  # it asks again
             case Vote() | Done() | Aborted() | Inquire() if peer.participant:
                 if not self._transactions.received(peer.name, message.tx, message):
                     self._forbid(session, f"{message.tx} is no transaction of yours", message.tx)
@@ -391,7 +405,8 @@ class Hub(SessionOwner):
             return
         identity = peer.identity
         assert identity is not None
-        if (refusal := self._refusal(peer.origin, identity, hello)) is not None:
+        refusal = hello_refusal(hello, identity, self.identity.cluster, named=peer.origin.kind == "tls")
+        if refusal := refusal or self.fence.refusal(hello, self.epoch):
             session.refuse(*refusal)
             return
         peer.name = identity.name
@@ -412,26 +427,12 @@ class Hub(SessionOwner):
         if peer.participant:
             self._participants[peer.name] = session
             self._left.pop(peer.name, None)
-            self._fenced.pop(peer.name, None)
             _log.info("%s %s connected from %s", identity.role, peer.name, peer.origin.address)
             if old is not None:
                 self._transactions.disconnected(peer.name)
             self._transactions.connected(peer.name)
             data = {"name": peer.name, "role": identity.role, "boot": hello.boot, "address": peer.origin.address}
             self._bus.announce("peer.connected", data)
-
-    def _refusal(self, origin: Origin, identity: Identity, hello: Hello) -> tuple[str, str] | None:
-        """Return code and reason if the peer may not connect."""
-        if refusal := hello_refusal(hello, identity, self.identity.cluster, named=origin.kind == "tls"):
-            return refusal
-        if hello.epoch > self.epoch:
-            # Callers take part in no transaction: what they say of epochs proves nothing.
-            if ROLES[identity.role].participates:
-                if hello.epoch > max((epoch for _, epoch in self._fenced.values()), default=0):
-                    self._bus.announce("hub.fenced", {"peer": identity.name, "epoch": hello.epoch, "own": self.epoch})
-                self._fenced[identity.name] = self._clock(), hello.epoch
-            return "stale_epoch", f"epoch {hello.epoch} was seen; this orchestrator has {self.epoch} and leads no more"
-        return None
 
     def _forbid(self, session: Session, text: str, ref: str | None = None) -> None:
         session.send(Error("forbidden", clip(text), None, ref))

@@ -60,6 +60,8 @@ class Hello(Message):
     boot: str
     epoch: int = 0
     limits: Json | None = None
+    seq: int | None = None
+    committed: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -159,6 +159,10 @@ class ParticipantCore:
         """Return the transactions that were voted yes and are not yet carried out, oldest first."""
         return tuple(_in_doubt(live.entry) for live in self._bound())
 
+    def entries(self) -> list[Entry]:
+        """Return all transactions that are not forgotten; the newest never is."""
+        return [live.entry for live in self._live.values()]
+
     def status(self, tx: str) -> Json:
         """Return what is known of one transaction."""
         if (live := self._live.get(tx)) is None:

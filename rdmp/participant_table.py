@@ -59,6 +59,8 @@ TRANSITIONS: Mapping[Phase, Mapping[Step, Phase]] = {
     Phase.ABORTED: {},
 }
 FINAL = frozenset({Phase.COMMITTED, Phase.ABORTED})
+DECIDED = frozenset({Phase.COMMITTING, Phase.STAGED, Phase.COMMITTED})
+"""A stage was begun, which proves the decision."""
 BOUND = frozenset({Phase.PREPARED, Phase.COMMITTING, Phase.STAGED})
 """Voted yes and not carried out: survives a restart, and is inquired about."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import json
 import logging
 import random
 import shutil
@@ -24,10 +25,11 @@ from rdmp.finding import AGAIN_SECONDS
 from rdmp.frames import FrameError
 from rdmp.journal import Journal, JournalError
 from rdmp.limits import Limits
-from rdmp.messages import Done, Error, Message, Publish, Vote, Welcome
+from rdmp.messages import Done, Error, Hello, Message, Publish, Vote, Welcome
 from rdmp.participant import Effect, Participant, Refused, fold
 from rdmp.participant_core import ParticipantCore
 from rdmp.participant_table import (
+    DECIDED,
     Announce,
     CancelRun,
     Denied,
@@ -50,6 +52,7 @@ from rdmp.tls import Identity, TlsFiles
 Json = Mapping[str, Any]
 _log = logging.getLogger(__name__)
 _DROPPED = "participant.events_dropped"
+_PIECE = 128 << 10  # characters of the journal in one message
 _STOP_SECONDS = 2.0  # how long stop() waits for cancelled effects to end
 
 
@@ -79,6 +82,7 @@ class ParticipantRunner:
         self._sessions: dict[str, Session] = {}
         self._epochs: dict[str, int] = {}
         self._writes: deque[Write] = deque()
+        self._writing: Sequence[Write] = ()
         self._writes_waiting = asyncio.Event()
         self._effects: dict[str, asyncio.Task[None]] = {}
         self._timers: dict[str, asyncio.TimerHandle] = {}
@@ -155,6 +159,13 @@ class ParticipantRunner:
         """Tell whether there are several orchestrators, and none that answers."""
         return len(self._links) > 1 and all(session.overdue for session in self._sessions.values())
 
+    def completed(self, hello: Hello) -> Hello:
+        """Return the hello with how far the journal has come: an orchestrator whose store was set back sees it so."""
+        entries = self._core.entries()
+        committed = max((entry.seq for entry in entries if entry.phase in DECIDED), default=None)
+        seq = max((entry.seq for entry in entries), default=None)
+        return replace(hello, epoch=self.epoch(), seq=seq, committed=committed)
+
     def welcomed(self, session: Session, welcome: Welcome) -> None:
         """An orchestrator is connected."""
         for name, old in self._sessions.items():
@@ -183,7 +194,7 @@ class ParticipantRunner:
 
     async def answer(self, method: str, params: Json, progress: ProgressSender) -> Json:
         """Answer a call of an orchestrator; ``vitals`` needs nobody but this process (bytes of the journal's disk)."""
-        if method not in ("observe", "status", "vitals", "revoked"):
+        if method not in ("observe", "status", "journal", "vitals", "revoked"):
             return await self._participant.call(method, params, progress)
         check_call("participant-methods", method, params)
         if method == "observe":
@@ -191,11 +202,27 @@ class ParticipantRunner:
         if method == "revoked":
             self.revoked.replace(params["revocations"])
             return {}
+        if method == "journal":
+            return await self._tell_journal(tuple(params.get("without", ())), progress)
         if method == "vitals":
             disk = shutil.disk_usage(self._journal.path.parent)
             return {"disk": {"path": str(self._journal.path.parent), "free": disk.free, "size": disk.total}}
         tx = params["tx"]
         return {"journal": self._core.status(tx), "participant": await self._participant.status(tx)}
+
+    async def _tell_journal(self, without: tuple[str, ...], progress: ProgressSender) -> Json:
+        """Tell one moment of the journal (schema ``journal``) in pieces: it may be larger than a message."""
+        state = dict(self._state)
+        for write in (*self._writing, *self._writes):  # the entries in memory are ahead of the disk by these
+            fold(state, write.state)
+        fields = ("id", "seq", "epoch", "operation", "done")
+        entries = [{"phase": one.phase.value} | {it: getattr(one, it) for it in fields} for one in self._core.entries()]
+        documents = {key: value for key, value in state.items() if not key.startswith(without)}
+        revoked = list(self.revoked.known.values())
+        text = json.dumps({"epoch": self.epoch(), "documents": documents, "transactions": entries, "revoked": revoked})
+        for start in range(0, len(text), _PIECE):
+            await progress({"text": text[start : start + _PIECE]})
+        return {}
 
     async def converse(self, method: str, params: Json, stream: Stream) -> Json:
         """Answer a call of an orchestrator that opened a stream."""
@@ -231,6 +258,7 @@ class ParticipantRunner:
                 await self._writes_waiting.wait()
                 continue
             batch = [self._writes.popleft() for _ in range(min(len(self._writes), self.limits.journal_batch))]
+            self._writing = batch
             try:
                 await self._journal.write(batch)
             except (sqlite3.Error, OSError) as error:
@@ -397,6 +425,9 @@ class _Link(Dialler):
         while seconds > 0:
             await asyncio.sleep(min(seconds, AGAIN_SECONDS))
             seconds = 0 if self._runner.expects_takeover() else seconds - AGAIN_SECONDS
+
+    def completed(self, hello: Hello) -> Hello:
+        return self._runner.completed(hello)
 
     def welcomed(self, session: Session, welcome: Welcome) -> None:
         self._name = welcome.name

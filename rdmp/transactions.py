@@ -52,7 +52,7 @@ class Transactions:
         changed: Callable[[], None],
     ) -> None:  # fmt: skip
         self._log = log
-        self._epoch = epoch
+        self.epoch = epoch
         self._limits = limits
         self._send = send
         self._announce = announce
@@ -66,7 +66,7 @@ class Transactions:
         self, record: TxRecord, on_progress: Callable[[TxProgress], None] | None, grace: float
     ) -> TxRecord:
         """Carry out a transaction; see ``Hub.execute``."""
-        record = replace(record, epoch=self._epoch, state="preparing", finished=False)
+        record = replace(record, epoch=self.epoch, state="preparing", finished=False)
         record.check()
         if record.id in self._drives:
             raise ValueError(f"transaction {record.id} is open already")
@@ -145,7 +145,7 @@ class Transactions:
     ) -> _Drive:
         machine = Coordinator(
             record,
-            epoch=self._epoch,
+            epoch=self.epoch,
             low_water=self._log.low_water(),
             limits=replace(self._limits, stage_wait=self._limits.stage_wait + grace),
             connected=self._connected,
@@ -214,7 +214,7 @@ class Transactions:
         if record is not None and not record.finished:
             await self.recover([record])
             return
-        for message in answer_inquiry(record, inquiry, peer, self._epoch, self._log.low_water()):
+        for message in answer_inquiry(record, inquiry, peer, self.epoch, self._log.low_water()):
             self._send(peer, message)
 
     def _tell(self, drive: _Drive, progress: TxProgress) -> None:

@@ -79,6 +79,20 @@ groups:
         annotations:
           summary: "the database has lost commits that it had acknowledged"
           description: "See: odysseyctl status"
+      - alert: OdysseyStoreRestored
+        expr: odyssey_store_restored == 1
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: "nothing is repaired or scaled until the store is settled"
+          description: "See: odysseyctl store compare"
+      - alert: OdysseyBackupFailing
+        expr: odyssey_backup_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the orchestrator at {{ $labels.instance }} writes no backup"
+          description: "See: odysseyctl status"
       - alert: OdysseyParticipantAway
         expr: odyssey_participant_connected == 0
         for: 30s

@@ -20,8 +20,7 @@ _DECISIONS = {"commit": "committed", "abort": "aborted"}
 class Bus:
     """RPC methods about connections and transactions; those that change something know who asks."""
 
-    def __init__(self, epoch: int, view: StateView, decisions: StoreDecisionLog, hub: Hub) -> None:
-        self._epoch = epoch
+    def __init__(self, view: StateView, decisions: StoreDecisionLog, hub: Hub) -> None:
         self._view = view
         self._decisions = decisions
         self._hub = hub
@@ -31,7 +30,7 @@ class Bus:
         """Numbers: connections, queues, events, transactions."""
         peers = self._hub.peers()
         return {
-            "epoch": self._epoch, "peers": len(peers), "queued": sum(peer.queue for peer in peers),
+            "epoch": self._hub.epoch, "peers": len(peers), "queued": sum(peer.queue for peer in peers),
             **self._hub.statistics(), "transactions": self._view.counts(),
         }  # fmt: skip
 

@@ -94,6 +94,9 @@ class Orchestrators:
             if "away" in one.said and standing.outage is None:
                 text = f"it cannot take over, for it does not reach the store: {one.said['away']}"
                 yield Alarm(Severity.MAJOR, subject, text, "look at its way to the database, and at its [store] url")
+            if "backupFails" in one.said:
+                text = f"{one.said['name']} writes no backup: {one.said['backupFails']}"
+                yield Alarm(Severity.MINOR, subject, text, "remove that cause; it is tried again every minute")
             if abs(one.ahead) > SKEW_SECONDS:
                 text = f"its clock is {abs(one.ahead):.0f} s {'ahead of' if one.ahead > 0 else 'behind'} the leader's"
                 yield Alarm(Severity.MINOR, subject, text, "set both by NTP: tokens, sessions and holds end by them")
@@ -130,7 +133,8 @@ class Orchestrators:
         self._hub.changed()  # who waits for a participant is otherwise woken when its event has been stored
         # A leader that alone is cut off from the database would refuse clients for ever that its successor could serve.
         # Only now is a participant believed: otherwise the store knows better.
-        if (fenced := self._hub.fenced()) and not self._process.overtaken.done():
+        fenced = {name: epoch for name, epoch in self._hub.fenced().items() if epoch > self._hub.epoch}
+        if fenced and not self._process.overtaken.done():
             name, epoch = min(fenced.items())
             self._process.overtaken.set_result(FencedError(f"{name} obeys another orchestrator, under epoch {epoch}"))
 

@@ -26,14 +26,13 @@ class Queries:
     """One method for each read-only RPC. Every answer is a JSON object."""
 
     def __init__(
-        self, cluster: str, epoch: int, view: StateView, calls: CallBook, questions: Questions, hub: Hub,
+        self, cluster: str, view: StateView, calls: CallBook, questions: Questions, hub: Hub,
         controllers: Callable[[], Answer], alarms: Alarms, cut: Callable[[], Mapping[str, str]],
     ) -> None:  # fmt: skip
         """`controllers` tells who leads, `cut` which hosts nobody reaches."""
         self._cut = cut
         self._alarms = alarms
         self._cluster = cluster
-        self._epoch = epoch
         self._view = view
         self._calls = calls
         self._questions = questions
@@ -46,7 +45,7 @@ class Queries:
         """Who leads, who is connected, how transactions stand; with `alarms` also what is wrong, which takes longer."""
         wrong = await self._alarms.now() if asked.params.get("alarms") else {}
         return {
-            "cluster": self._cluster, "epoch": self._epoch, "incarnation": self._view.incarnation,
+            "cluster": self._cluster, "epoch": self._hub.epoch, "incarnation": self._view.incarnation,
             "index": self._view.index, "peers": self._peers(), "transactions": self._view.counts(),
             **{name: value for section in self.sections for name, value in section().items()}, **wrong,
         }  # fmt: skip

@@ -52,7 +52,7 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
         _unkept, fabric_alarms.cables, fabric_alarms.ports, _transactions, _netconf, _certificates, _disks,
     )  # fmt: skip
     found = list(own)
-    explained: set[str] = set()
+    explained = {subject for alarm in found for subject in alarm.affects}
     for source in sources:  # causes before what follows from them
         for alarm in source(sight):
             if alarm.subject not in explained:
@@ -77,8 +77,9 @@ def _fenced(sight: Sight) -> Iterator[Alarm]:
     names = sorted(sight.fenced)
     refuse = f"{named(names)} refuse{'s' if len(names) == 1 else ''} odysseyd"
     seen = f"epoch {max(sight.fenced.values())} was seen, and its store has epoch {sight.epoch}"
-    path = part(sight.vitals.get("odysseyd", {}), "disk").get("path", "its state_dir")
-    remedy = f"stop odysseyd, put the right state directory back to {path}, start it (docs/cli.md: A lost store)"
+    if max(sight.fenced.values()) <= sight.epoch:
+        seen = "transactions were seen that its store lacks"
+    remedy = "odysseyctl store doubt, then store compare and store settle (docs/backup.md)"
     held_up = [one["id"] for one in sight.transactions if one["awaited"] and set(one["awaited"]) <= set(names)]
     subjects = [reserved_role(name) or f"host/{name}" for name in names]
     if lost := not sight.connected or any(map(is_controller, names)):

@@ -225,7 +225,7 @@ class Network:
             depends_on=_ports_by_name(depends_on),
             exposed_to=_ports_by_name(document.get("exposedTo", {})),
             peers=parse_ports(document["peers"]["ports"]) if "peers" in document else (),
-            health={**HEALTH, **(document["health"] if "health" in document else _usual_check(served))},
+            health={**HEALTH, **(document["health"] if "health" in document else usual_check(served))},
             on_change={"timeout": ON_CHANGE_TIMEOUT, **on_change} if on_change else None,
             resources=resources,
             labels=document.get("placement", {}).get("labels", {}),
@@ -318,7 +318,8 @@ def _served(platform: str, name: str, networks: Mapping[str, Any]) -> L4Port | N
     return min((port for port in ports if port.protocol == "tcp"), default=None)
 
 
-def _usual_check(served: L4Port | None) -> Mapping[str, Any]:
+def usual_check(served: L4Port | None) -> Mapping[str, Any]:
+    """The health check of a network whose document names none."""
     return {"type": "process"} if served is None else {"type": "tcp", "port": served.port}
 
 

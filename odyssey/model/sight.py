@@ -50,7 +50,7 @@ class Sight:
     left: Mapping[str, float] = field(default_factory=dict)
     """Since when participants are away, of those that were ever connected."""
     fenced: Mapping[str, int] = field(default_factory=dict)
-    """Participants that refuse odysseyd, each with the epoch that it has seen: higher than ours."""
+    """Participants that refuse odysseyd, each with the epoch that it has seen."""
     epoch: int = 0
     """Ours."""
     agents: Mapping[str, Told] = field(default_factory=dict)

@@ -55,7 +55,7 @@ class Leadership:
 
     def __init__(
         self, hub: Hub, store: Store, view: StateView, decisions: StoreDecisionLog, limits: OrchestratorLimits,
-        epoch: int, halt: Halt,
+        halt: Halt,
     ) -> None:  # fmt: skip
         """Must be called in the event loop."""
         self._hub = hub
@@ -64,11 +64,9 @@ class Leadership:
         self._view = view
         self._decisions = decisions
         self._limits = limits
-        self._epoch = epoch
         self._expected = Expected(view)
         self._leader: Leader | None = None
         self._revision = 0
-        self._incarnation = store.meta.incarnation  # under which a leader was first appointed
         self._standings: dict[str, Standing] = {}
         self._judged: dict[str, tuple[Any, bool]] = {}
         self._beginning: dict[int, TxRecord] = {}  # expanded, and perhaps not yet in the view
@@ -170,7 +168,6 @@ class Leadership:
         found = await self._store.get(KEY)
         if found is not None:
             self._leader, self._revision = Leader(found.value["name"], found.value["generation"]), found.revision
-            self._incarnation = found.value["incarnation"]
 
     async def run(self) -> None:
         """Look again and again until cancelled."""
@@ -249,7 +246,7 @@ class Leadership:
         self._expected.refresh()
         records = [record for record in self._open() if name in record.participants]
         held: Mapping[str, str] = said["marks"]
-        difference = self._may_be_undone(name, differ(held, self._expected.marks, explained(name, records)))
+        difference = differ(held, self._expected.marks, explained(name, records))
         if not difference:
             return True
         if self._halt.why():
@@ -260,13 +257,6 @@ class Leadership:
             changes = batches(difference, held, self._expected.documents)
             self._syncing[name] = asyncio.create_task(self._sync(name, changes, difference), name=f"sync {name}")
         return False
-
-    def _may_be_undone(self, name: str, difference: Difference) -> Difference:
-        """After the store was restored from a backup nothing is deleted that it does not know: it may be in use."""
-        if difference.extra and self._store.meta.incarnation != self._incarnation:
-            _log.warning("%s holds %d documents that the restored store does not know", name, len(difference.extra))
-            return replace(difference, extra=frozenset())
-        return difference
 
     async def _sync(self, name: str, changes: list[Changes], difference: Difference) -> None:
         """Bring one controller up to date by transactions for it alone."""
@@ -295,7 +285,7 @@ class Leadership:
     def _sync_record(self, name: str, changes: Changes) -> TxRecord:
         operation = {"prepare": None, "stages": {"admit": {"changes": dict(changes)}}}
         return TxRecord(
-            id=f"sync-{name}-{uuid.uuid4().hex[:12]}", seq=0, epoch=self._epoch, revision=0, state="preparing",
+            id=f"sync-{name}-{uuid.uuid4().hex[:12]}", seq=0, epoch=self._hub.epoch, revision=0, state="preparing",
             participants={name: operation}, stages=("admit",), deadline=SYNC_SECONDS,
         )  # fmt: skip
 
@@ -306,12 +296,11 @@ class Leadership:
         if any(self._leader is not None and one.name == self._leader.name and not cut_off(one, ready) for one in ready):
             self._usable_at = now
         missed = now - self._usable_at >= self._limits.leader_wait
-        new = appoint(self._leader, seen, epoch=self._epoch, missed=missed)
+        new = appoint(self._leader, seen, epoch=self._hub.epoch, missed=missed)
         if new is None or self._halt.why():
             return
-        value = {**asdict(new), "incarnation": self._incarnation}
         try:
-            written = await self._store.commit(Set(KEY, value, expect=self._revision))
+            written = await self._store.commit(Set(KEY, asdict(new), expect=self._revision))
         except Conflict:
             _log.warning("another orchestrator appointed a leader meanwhile")
             await self.load()

@@ -51,7 +51,7 @@ class StepRunner:
     """Acts; decides nothing. One instance serves all calls."""
 
     def __init__(
-        self, hub: Hub, questions: Questions, leadership: Leadership, images: Images, couriers: Couriers, epoch: int,
+        self, hub: Hub, questions: Questions, leadership: Leadership, images: Images, couriers: Couriers,
         drain_poll: float,
     ) -> None:  # fmt: skip
         self._images = images
@@ -59,7 +59,6 @@ class StepRunner:
         self._hub = hub
         self._leadership = leadership
         self._questions = questions
-        self._epoch = epoch
         self._drain_poll = drain_poll
 
     async def transact(
@@ -67,7 +66,7 @@ class StepRunner:
     ) -> Outcome:
         """Run one transaction to its end. Each controller that is in step takes the part of `controller`."""
         record = TxRecord(
-            id=tx_id, seq=0, epoch=self._epoch, revision=0, state="preparing", participants=step.participants,
+            id=tx_id, seq=0, epoch=self._hub.epoch, revision=0, state="preparing", participants=step.participants,
             stages=step.stages, changes=step.changes, events=step.events, objects=step.objects,
             deadline=step.deadline,
         )  # fmt: skip

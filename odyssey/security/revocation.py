@@ -89,6 +89,8 @@ class Notices:
 
     async def _tell(self, name: str, since: float) -> bool:
         known = self._revoked.known
+        if self._hub.fence.suspended:  # a member may remember more than a restored store, and settling asks it
+            return False
         if self._told.get(name) != (since, known):
             listed = [{key: one[key] for key in ("subject", "series", "before")} for one in known.values()]
             try:

@@ -40,6 +40,8 @@ BATCH = 500
 """Lines that are made at a time."""
 LINE_BYTES = 256 << 20
 """Far above any document; a wrong file without line ends is not read whole."""
+_SPENT = ("token/", "session/")
+"""Not imported: they may have been used or ended since, and new ones are easily had."""
 _PREFIX = b'{"crc":"%08x",'
 _PREFIX_BYTES = len(_PREFIX % 0)
 _encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
@@ -172,7 +174,8 @@ async def restore(store: Store, backup: Backup, cluster: str, name: str, wait: f
     mark: Mapping[str, Any] = {
         "time": rfc3339(time.time()), "file": str(backup.path), "index": backup.index, "reason": reason,
     }  # fmt: skip
-    documents = [Document(RESTORED, 1, mark), *(one for one in old.documents if one.key != RESTORED)]
+    kept = (one for one in old.documents if one.key != RESTORED and not one.key.startswith(_SPENT))
+    documents = [Document(RESTORED, 1, mark), *kept]
     deed = account(f"orchestrator/{name}", "store.import", on=str(backup.path), text=reason)
     head, row = old.audit_head.link(deed.fields)
     meta = Meta(old.meta.schema, uuid.uuid4().hex, max(old.meta.epoch, store.meta.epoch) + EPOCH_LEAP)

@@ -7,9 +7,12 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from odyssey.model.alarm import Alarm, Severity
 from odyssey.state.backup import export, is_empty
 from odyssey.state.store import RESTORED, Store, StoreError
 from rdmp.files import make_private_directory, replacing
@@ -18,7 +21,8 @@ _log = logging.getLogger(__name__)
 INTERVAL = 3600.0
 LOOK_SECONDS = 60.0
 """Between two looks whether one is due. The first waits too: by then members have told if the store is an old copy."""
-PARTIAL = "without-audit.jsonl"
+PARTIAL = "without-audit"
+RESCUE_SECONDS = 60.0
 
 
 class Backups:
@@ -33,6 +37,16 @@ class Backups:
         self._cluster = cluster
         self._kept = kept
         self._clock = clock
+
+    def alarms(self) -> Iterator[Alarm]:
+        """The failure."""
+        if self.failure is not None:
+            text = f"no backup is written to {self.folder}: {self.failure}"
+            yield Alarm(Severity.MAJOR, "store/backup", text, "remove that cause; it is tried again every minute")
+
+    async def figures(self) -> Iterable[Metric]:
+        """Its metric."""
+        return [GaugeMetricFamily("odyssey_backup_failing", "Whether the hourly backup fails.", bool(self.failure))]
 
     async def run(self) -> None:
         """Loop until cancelled."""
@@ -68,19 +82,20 @@ class Backups:
             file.unlink()
 
     async def write(self, kind: str) -> Path:
-        """Write one now. Raises OSError, or StoreError: then `PARTIAL` has what is known without the database."""
+        """Write one now. Raises OSError, or StoreError: then a `PARTIAL` one has what needs no database."""
         try:
             return await self._write(f"{kind}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(self._clock()))}.jsonl")
         except StoreError as error:
-            partial = await self._write(PARTIAL, audit=False)
+            partial = await self._write(f"{PARTIAL}-{kind}.jsonl", audit=False)
             raise StoreError(f"{error}; {partial} has all but the audit records") from error
 
     async def rescue(self) -> None:
         """Keep what this process knows and the database has lost."""
         try:
-            _log.warning("what the database has lost is in %s; see docs/backup.md", await self.write("lost"))
+            async with asyncio.timeout(RESCUE_SECONDS):
+                _log.warning("what the database has lost is in %s; see docs/backup.md", await self.write("lost"))
         except (OSError, StoreError) as error:
-            _log.error("keeping what the database has lost: %s", error)
+            _log.error("keeping what the database has lost: %r", error)
 
     async def _write(self, name: str, *, audit: bool = True) -> Path:
         make_private_directory(self.folder)

@@ -52,19 +52,23 @@ class StoreDecisionLog(DecisionLog):
         self._position = 0
 
     async def load(self) -> None:
-        """Read everything, and fold what a crash kept from being folded."""
+        """Read everything, also anew, and fold what a crash kept from being folded."""
+        state, given_up, transactions = [await self._store.list(prefix) for prefix in (STATE, HEURISTIC, TX)]
+        marker = await self._store.get(FOLD)
+        self._view.clear()
+        self._finished.clear()
         self._view.incarnation = self._store.meta.incarnation
-        self._view.apply(0, {item.key.removeprefix(STATE): item.value for item in await self._store.list(STATE)})
-        for document in await self._store.list(HEURISTIC):
+        self._view.apply(0, {item.key.removeprefix(STATE): item.value for item in state})
+        for document in given_up:
             tx = document.key.removeprefix(HEURISTIC)
             self._view.given_up[tx] = TxRecord.from_json(document.value["record"])
             self._notes[tx] = document.value["notes"]
-        marker = await self._store.get(FOLD)
-        self._view.index = self._position = marker.value["position"] if marker else 0
-        entries = [Entry.parse(document.value) for document in await self._store.list(TX)]
+        # Settling a restored store moves the position above every seq that members have seen.
+        self._seq = self._view.index = self._position = marker.value["position"] if marker else 0
+        entries = [Entry.parse(document.value) for document in transactions]
         for entry in sorted(entries, key=lambda item: item.record.seq):
             self._view.put(entry)
-            self._seq = entry.record.seq
+            self._seq = max(self._seq, entry.record.seq)
             if entry.record.finished:
                 self._finished.append((entry.record.seq, entry.record.id))
         decided = [entry for entry in self._view.entries.values() if (entry.position or 0) > self._view.index]
@@ -72,6 +76,11 @@ class StoreDecisionLog(DecisionLog):
             await self._store.commit(None, self._fold(entry))
             self._position = entry.position or 0
             self._view.apply(self._position, entry.record.changes)
+
+    @property
+    def seq(self) -> int:
+        """No transaction so far has a higher one."""
+        return self._seq
 
     def _fold(self, entry: Entry) -> list[Set | NewEvent]:
         changes: list[Set | NewEvent] = [Set(STATE + key, value) for key, value in entry.record.changes.items()]

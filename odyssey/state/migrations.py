@@ -17,8 +17,13 @@ Documents = Mapping[str, Mapping[str, Any]]
 
 
 def _to_2(documents: Documents) -> Documents:
-    """No document changes. The number shuts out releases that would ignore revocations, audit log and `restored`."""
-    return documents
+    """The appointment of a controller no longer notes the incarnation: `restored` has taken over its task.
+
+    Above all, the number shuts out releases that would ignore revocations, the audit log and `restored`.
+    """
+    if (leader := documents.get("controller/leader")) is None:
+        return documents
+    return {**documents, "controller/leader": {"name": leader["name"], "generation": leader["generation"]}}
 
 
 STEPS: dict[int, Callable[[Documents], Documents]] = {2: _to_2}

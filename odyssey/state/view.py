@@ -85,6 +85,12 @@ class StateView:
         self._state = Snapshot()
         self._changed: dict[str, Mapping[str, Any] | None] = {}
 
+    def clear(self) -> None:
+        """Forget documents and transactions."""
+        self.apply(0, dict.fromkeys(self.documents))
+        for tx in list(self.entries):
+            self.drop(tx)
+
     def put(self, entry: Entry) -> None:
         """Note how a transaction stands."""
         record = entry.record

@@ -72,7 +72,6 @@ async def test_nobody_counts_as_away_while_all_connect_again_after_a_restart(sho
 
 
 async def test_a_lost_store_is_told_until_it_is_put_back(shop: Orchestra) -> None:
-    """The way back is that of docs/cli.md, "A lost store"."""
     await shop.stop()
     await shop.start()  # epoch 2, which all have seen when they are connected
     await until(lambda: quiet(shop), "all are back")  # a busy machine may need longer than the grace of a start
@@ -80,13 +79,12 @@ async def test_a_lost_store_is_told_until_it_is_put_back(shop: Orchestra) -> Non
     await shop.stop()
     state.rename(kept)
     await shop.start()
-    assert shop.hub is not None
-    while len(shop.hub.fenced()) < len(shop.members):
-        await asyncio.sleep(0.01)
+    hub = shop.hub
+    assert hub is not None
+    await until(lambda: len(hub.connected("agent", "controller")) == len(shop.members), "all are let in")
     (found,) = (await shop.ask("alarm.list"))["alarms"]
-    assert (found["severity"], found["subject"]) == ("critical", "store")
-    assert found["text"].startswith("controller, h1, h2, h3 refuse odysseyd: epoch 2 was seen")
-    assert str(state) in found["remedy"]
+    assert (found["severity"], found["subject"]) == ("critical", "store/restored")
+    assert "new or an older copy" in found["text"] and "store settle" in found["remedy"]
     await shop.stop()
     shutil.rmtree(state)
     kept.rename(state)

@@ -24,6 +24,7 @@ class Controllers:
     """Stands for the hub: two controllers that hold what they should, each with the switches that it reaches."""
 
     def __init__(self) -> None:
+        self.epoch = 1
         self.reach = {"controller": 2, "controller-2": 2}
         self.before_leading: Callable[[str], Any] = lambda _: None
         self._standing = dict.fromkeys(self.reach, (False, 0))
@@ -57,7 +58,7 @@ async def test_a_change_that_waits_while_another_controller_takes_over_goes_on_a
     await store.open()
     limits = OrchestratorLimits(leader_wait=0.001, leader_timeout=100 * PATIENCE)
     decisions = StoreDecisionLog(store, view)
-    leadership = Leadership(cast(Hub, hub), store, view, decisions, limits, 1, Halt(store))
+    leadership = Leadership(cast(Hub, hub), store, view, decisions, limits, Halt(store))
     await leadership.once()
     waiting: list[asyncio.Task[tuple[str, ...]]] = []
     hub.before_leading = lambda _: waiting.append(asyncio.create_task(leadership.members()))

@@ -56,7 +56,7 @@ def wait(counters: Counters, timeout: float = 10.0) -> tuple[str | None, list[Ma
     told: list[Mapping[str, Any]] = []
     hub = cast(Hub, counters)
     questions = Questions(hub, 1.0, lambda: "controller")
-    runner = StepRunner(hub, questions, cast(Leadership, None), cast(Images, None), cast(Couriers, None), 1, 0.1)
+    runner = StepRunner(hub, questions, cast(Leadership, None), cast(Images, None), cast(Couriers, None), 0.1)
     step = QuietStep("sw2", (1, 2), packets=10.0, timeout=timeout, required=True)
     return asyncio.run(runner.quiet(step, told.append)), told
 

@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Asks a member for its journal, and checks what it tells."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import schemas
+from odyssey.model.naming import CONTROLLER
+from odyssey.settling.members import Json, Member
+from rdmp.hub import Hub
+from rdmp.participant_table import BOUND, Entry, Phase
+from rdmp.roles import reserved_role
+from rdmp.rpc import RpcError
+
+JOURNAL_SECONDS = 20.0
+JOURNAL_BYTES = 64 << 20
+_WITHOUT = ("aborted/", "before/", "revision")
+"""Documents that are a member's own business."""
+
+
+async def journal_of(hub: Hub, name: str) -> Member:
+    """What a connected member holds. Raises RpcError."""
+    text = bytearray()
+
+    def take(piece: Json) -> None:
+        if len(text) <= JOURNAL_BYTES:
+            text.extend(str(piece.get("text")).encode(errors="replace"))
+
+    role = reserved_role(name) or "agent"
+    await hub.call(name, "journal", {"without": _WITHOUT}, JOURNAL_SECONDS, take)
+    secrets = (await hub.call(name, "secrets", {}, JOURNAL_SECONDS)).get("versions") if role == "agent" else {}
+    try:
+        schemas.check("agent-answers#/$defs/versions", secrets)
+        return _member(role, json.loads(text), secrets)
+    except (ValueError, RecursionError, schemas.SchemaError) as error:
+        why = f"it is larger than {JOURNAL_BYTES} bytes" if len(text) > JOURNAL_BYTES else str(error)[:300]
+        raise RpcError("bad_answer", f"its journal cannot be read: {why}") from error
+
+
+def _member(role: str, told: Any, secrets: Any) -> Member:
+    schemas.check("journal", told)
+    documents = told["documents"]
+    if role == CONTROLLER:
+        documents = {key: one.get("document", {}) for key, one in documents.items()}
+        schemas.check("controller-operation#/$defs/changes", documents)
+    entries = [
+        Entry(one["id"], one["seq"], one["epoch"], Phase(one["phase"]), one["operation"], done=one["done"])
+        for one in told["transactions"]
+    ]
+    for entry in entries:
+        if entry.phase in BOUND:
+            schemas.check(f"{role}-operation", entry.operation)
+    return Member(documents, entries, told["epoch"], secrets, told.get("revoked", ()))

@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Brings members in line with a settled store: hosts that were left out, and odyssey-netconf."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import uuid
+from collections.abc import Iterator
+from dataclasses import replace
+
+from odyssey.model.alarm import Alarm, Severity
+from odyssey.model.naming import NETCONF
+from odyssey.orchestrator.engine import Engine
+from odyssey.orchestrator.journals import journal_of
+from odyssey.settling.late import RejoinGoal, late_records
+from odyssey.settling.members import Member
+from odyssey.settling.settlement import device_changes
+from odyssey.state.store import Set, Store, StoreError
+from odyssey.state.view import StateView
+from rdmp.hub import Hub
+from rdmp.records import TxRecord
+from rdmp.rpc import RpcError
+
+_log = logging.getLogger(__name__)
+PREFIX = "unsettled/"
+"""Of one empty document for each such member."""
+RETRY_SECONDS = 30.0
+
+
+class Latecomers:
+    """Looks every `interval` seconds whether one of them is connected."""
+
+    def __init__(self, store: Store, view: StateView, hub: Hub, engine: Engine, interval: float) -> None:
+        self._store = store
+        self._view = view
+        self._hub = hub
+        self._engine = engine
+        self._interval = interval
+        self._names: set[str] = set()
+        self._failed: dict[str, tuple[float, str]] = {}  # when to try again, and why
+
+    async def load(self) -> None:
+        """Read who they are. Their inquiries wait: "unknown, so aborted" could remove a node that serves."""
+        self._names = {one.key.removeprefix(PREFIX) for one in await self._store.list(PREFIX)}
+        self._hub.fence.unanswered = set(self._names)
+
+    def alarms(self) -> Iterator[Alarm]:
+        """Those for whom it fails."""
+        for name, (_, why) in sorted(self._failed.items()):
+            text = f"{name} is not in line with the store since that was restored: {why}"
+            yield Alarm(Severity.MAJOR, f"journal/{name}", text, "remove that cause; it is tried again by itself")
+
+    async def run(self) -> None:
+        """Loop until cancelled."""
+        clock = asyncio.get_running_loop().time
+        while True:
+            await asyncio.sleep(self._interval)
+            for name in sorted(self._names.intersection(self._hub.connected("agent", NETCONF))):
+                try:
+                    if not self._engine.halt.why() and clock() >= self._failed.get(name, (0.0, ""))[0]:
+                        await self._look(name)
+                        self._failed.pop(name, None)
+                except Exception as error:  # the loop must outlive whatever one member tells
+                    if not isinstance(error, RpcError) or error.code != "busy":
+                        _log.warning("%s: %s", name, error, exc_info=not isinstance(error, RpcError | StoreError))
+                        self._failed[name] = clock() + RETRY_SECONDS, str(error)
+
+    def _takes_part(self, name: str) -> dict[str, bool]:
+        """The committed transactions of a member, and whether each is finished."""
+        records = (entry.record for entry in self._view.entries.values())
+        return {one.id: one.finished for one in records if name in one.participants and one.state == "committed"}
+
+    async def _look(self, name: str) -> None:
+        """Take the next step; a look that finds none is the last."""
+        before = self._takes_part(name)
+        member, state = await journal_of(self._hub, name), self._view.state()
+        self._view.given_up |= {record.id: record for record in late_records(state, name, member)}
+        self._hub.fence.unanswered.discard(name)
+        if member.in_doubt or not all(before.values()) or before != self._takes_part(name):
+            return
+        if name == NETCONF and device_changes(state, member):
+            await self._configure(member)
+        elif name != NETCONF and (goal := RejoinGoal.of(state, name, member)) is not None:
+            answer = await self._engine.pursue(goal, f"host {name} is back after a restore", "odysseyd")
+            if answer["state"] == "failed":
+                raise RpcError("failed", answer["error"]["message"])
+        else:
+            await self._store.commit(Set(PREFIX + name, None))
+            self._names.discard(name)
+
+    async def _configure(self, member: Member) -> None:
+        changes = device_changes(self._view.state(), member)
+        if self._view.holder(changes) is None:
+            parts = {NETCONF: {"prepare": None, "stages": {"admit": {"changes": changes}}}}
+            record = TxRecord(f"sync-{NETCONF}-{uuid.uuid4().hex[:12]}", 0, 0, 0, "preparing", parts, ("admit",))
+            if (ended := await self._hub.execute(replace(record, objects=tuple(changes)))).state != "committed":
+                raise RpcError("failed", ended.reason or "it refuses")

@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""From a controller's intent back to the documents that it follows from: the inverse of `planning.documents`."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+from typing import Any
+
+from odyssey.model.inventory import parse_ports
+from odyssey.model.maintenance import Maintenance
+from odyssey.model.naming import full_key, maintenance_document, short_key
+from odyssey.model.platform import SLOTS, Network
+from odyssey.model.snapshot import Snapshot
+from odyssey.settling.members import Documents, Json, Member, below
+
+NO_ROOM: Json = {"cpus": 0.001, "memoryMiB": 1, "nodes": 0}
+"""The capacity of a host that only the controller knows: its nodes stay, and it gets no new ones."""
+_FLAGS = ("maintenance", "isolated")
+
+
+def inventory(store: Snapshot, held: Json, agents: Mapping[str, Member], cluster: str) -> dict[str, Json | None]:
+    """The changes by which hosts, switches and their maintenance are as the controller's document `held` says."""
+    if store.inventory is not None and store.inventory.for_controller(store.maintenance) == held:
+        return {}
+    old: Json = store.inventory.document if store.inventory is not None else {"cluster": cluster, "hosts": {}}
+    hosts = {name: {"capacity": NO_ROOM, **old["hosts"].get(name, {}), **host} for name, host in held["hosts"].items()}
+    changes: dict[str, Json | None] = dict.fromkeys(map(maintenance_document, store.unused()))
+    switches = {}
+    for name, switch in held["fabric"]["switches"].items():
+        switches[name] = {key: value for key, value in switch.items() if key not in _FLAGS}
+        if switch.get("maintenance"):
+            avoid = {host: nics for host in hosts if (nics := _avoided(hosts[host], name, agents.get(host)))}
+            unused = Maintenance(name, switch.get("isolated", False), avoid=avoid)
+            changes[maintenance_document(name)] = unused.document()
+    return {**changes, "inventory": {**old, "fabric": {**held["fabric"], "switches": switches}, "hosts": hosts}}
+
+
+def _avoided(host: Json, switch: str, agent: Member | None) -> tuple[str, ...]:
+    """The NICs towards a switch that a host leaves alone; one that is not heard may do so."""
+    nics = [one["nic"] for one in host["attachments"] if one["switch"] == switch]
+    avoid = nics if agent is None else agent.documents.get("agent/prefer", {}).get("avoid", ())
+    return tuple(nic for nic in nics if nic in avoid)
+
+
+def wired(key: str, document: Json, intent: Documents, networks: Container[str]) -> dict[str, Any]:
+    """The document of a network with the addresses and policy that it has in `intent`, towards `networks`.
+
+    What means the same stays as its author wrote it.
+    """
+    platform, _, name = key.partition("/")
+    held, service = intent[f"network/{key}"], intent.get(f"service/{key}")
+    policies = {one["to"]: one for one in below(intent, f"policy/{key}/").values() if one["to"] in networks}
+    peers = policies.pop(key, None)
+    before = {full_key(platform, other): entry for other, entry in document.get("dependsOn", {}).items()}
+    users = {one["from"].partition("/")[0] for one in below(intent, "policy/").values() if one["to"] == key}
+    if service is not None:
+        slots = len(service["slots"]) or document.get("service", {}).get("slots", SLOTS)
+        service = {**_only(service, "address", "address6"), "slots": slots}
+    parts = {
+        "subnet": held["subnet"], "subnet6": held.get("subnet6"), "vlan": held["vlan"], "service": service,
+        "peers": peers and _only(peers, "ports"),
+        "dependsOn": {short_key(platform, to): _dependency(before.get(to), one) for to, one in policies.items()},
+        "exposedTo": {border: _only(one, "ports") for border, one in below(intent, f"expose/{key}/").items()},
+        "reaches": {border: _only(one, "ports", "addresses") for border, one in below(intent, f"reach/{key}/").items()},
+        "exportedTo": sorted({*document.get("exportedTo", ()), *users - {platform}}),
+    }  # fmt: skip
+    found = {**_only(parts, "subnet", "vlan"), **document}
+    for part, value in parts.items():
+        other = {**found, part: value} if value else _only(found, *(one for one in found if one != part))
+        if Network.parse(platform, name, other) != Network.parse(platform, name, found):
+            found = other
+    return found
+
+
+def _dependency(before: Json | None, policy: Json) -> Json:
+    if before is None:  # no member knows who starts first, and a guess could make a circle
+        return {"ports": policy["ports"], "ordered": False}
+    same = parse_ports(before["ports"]) == parse_ports(policy["ports"])
+    return before if same else {**before, "ports": policy["ports"]}
+
+
+def _only(document: Json, *names: str) -> dict[str, Any]:
+    return {name: document[name] for name in names if name in document}

@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What members tell of their journals, and how the transactions end in which they are in doubt."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from rdmp.participant import fold
+from rdmp.participant_table import BOUND, DECIDED, Entry
+from rdmp.records import TxRecord
+
+Json = Mapping[str, Any]
+Documents = Mapping[str, Json]
+Tx = tuple[str, int]
+"""Id and seq: after a restore an id alone may mean two transactions."""
+STAGES = ("admit", "prefer", "neighbours", "withdraw", "stop", "retire", "erase")
+"""Only the lost record knew the order. In this one nothing is named before it is there, or gone while it is named."""
+
+
+class Unsettled(Exception):
+    """No state fits what the members tell: why, and what to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """The journal of a participant; `secrets` are the versions that a host has."""
+
+    documents: Documents = field(default_factory=dict)
+    entries: Sequence[Entry] = ()
+    epoch: int = 0
+    secrets: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    revoked: Sequence[Json] = ()
+
+    @property
+    def seq(self) -> int:
+        """Of the newest transaction that it has heard of."""
+        return max((entry.seq for entry in self.entries), default=0)
+
+    @property
+    def in_doubt(self) -> list[Entry]:
+        """What it has voted for and not carried out, oldest first."""
+        return sorted((entry for entry in self.entries if entry.phase in BOUND), key=lambda entry: entry.seq)
+
+    def after(self, decided: Container[Tx]) -> Member:
+        """The same with its documents as they are once these transactions are carried out."""
+        documents = dict(self.documents)
+        for entry in self.in_doubt:
+            if (entry.id, entry.seq) in decided:
+                for stage in STAGES:
+                    if stage in entry.operation["stages"] and stage not in entry.done:
+                        fold(documents, _effect(entry, stage))
+        return replace(self, documents=documents)
+
+
+def below(documents: Documents, prefix: str) -> dict[str, Json]:
+    """The documents whose keys begin with `prefix`, by the rest of the key."""
+    return {key.removeprefix(prefix): value for key, value in documents.items() if key.startswith(prefix)}
+
+
+def started(entry: Entry) -> Sequence[Json]:
+    """The specifications of the nodes that an agent has started for a transaction."""
+    specs: Sequence[Json] = (entry.operation["prepare"] or {}).get("start", ())
+    return specs
+
+
+def _effect(entry: Entry, stage: str) -> Mapping[str, Json | None]:
+    work = entry.operation["stages"][stage]
+    if "changes" in work:
+        return dict(work["changes"])
+    if stage == "admit":
+        phases = dict.fromkeys(work.get("nodes", ()), "admitted") | dict.fromkeys(work.get("standby", ()), "standby")
+        specs = (spec for spec in started(entry) if spec["node"] in phases)
+        return {f"node/{one['node']}": {"spec": one, "phase": phases[one["node"]], "tx": entry.id} for one in specs}
+    if stage == "stop":
+        return {f"node/{name}": None for name in work["nodes"]}
+    return {"agent/prefer": work} if stage == "prefer" else {}
+
+
+def committed(records: Iterable[TxRecord], members: Mapping[str, Member]) -> frozenset[Tx]:
+    """The transactions of which the store says so, or of which a member has begun a stage."""
+    begun = {(one.id, one.seq) for member in members.values() for one in member.entries if one.phase in DECIDED}
+    return frozenset(begun.union((one.id, one.seq) for one in records if one.state == "committed"))
+
+
+def lost_records(records: Iterable[TxRecord], members: Mapping[str, Member], decided: Container[Tx]) -> list[TxRecord]:
+    """The records that the store lacks, or has without their decision, by which members finish what is `decided`."""
+    known = {(one.id, one.seq): one for one in records}
+    found = {
+        tx: replace(one, state="committed", reason=None, done={}, finished=True)
+        for tx, one in known.items() if tx in decided and one.state != "committed"
+    }  # fmt: skip
+    waiting: dict[Tx, dict[str, Entry]] = {}
+    for name, member in members.items():
+        for entry in member.in_doubt:
+            if (tx := (entry.id, entry.seq)) in decided and (tx in found or tx not in known):
+                waiting.setdefault(tx, {})[name] = entry
+    for tx, entries in waiting.items():
+        operations = {name: entry.operation for name, entry in entries.items()}
+        stages = tuple(stage for stage in STAGES if any(stage in one["stages"] for one in operations.values()))
+        found[tx] = TxRecord(*tx, min(entry.epoch for entry in entries.values()), 1, "committed", operations, stages)
+    return list(found.values())

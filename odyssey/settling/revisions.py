@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Which revision a running node has: from its specification back to what it was made from."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Any
+
+from odyssey.model.naming import volume_name
+from odyssey.model.platform import HEALTH, Network, usual_check
+from odyssey.model.revisions import DONE, PAUSED, RUNNING, TEMPLATE, Revision, Rollout
+from odyssey.settling.members import Json
+
+BY = "store settle"
+_AS_TOLD = ("image", "command", "environment", "secrets", "resources", "onChange", "metrics", "control", "stopGrace")
+
+
+def first_path(spec: Json) -> str | None:
+    """Where a node has the volume of `stateful`."""
+    return next((one["path"] for one in spec.get("volumes", ()) if one["name"] == volume_name(spec["node"])), None)
+
+
+def described(spec: Json, document: Json) -> dict[str, Any]:
+    """The document of a network, changed so that it makes the node of `spec`."""
+    volumes, first = spec.get("volumes", ()), first_path(spec)
+    others = {one["path"]: {"nfs": one["nfs"]} if "nfs" in one else {} for one in volumes if one["path"] != first}
+    told = {
+        **{name: spec.get(name) for name in _AS_TOLD}, "health": spec.get("health") or {"type": "process"},
+        "stateful": first and {"volume": first}, "volumes": others, "tasks": document.get("tasks"),
+    }  # fmt: skip
+    kept = {name: value for name, value in document.items() if name not in (*TEMPLATE, "stateful")}
+    given = {name: value for name, value in told.items() if value not in (None, {})}
+    return {**kept, **given, **spec.get("container", {})}
+
+
+def is_made_from(spec: Json, made: Network) -> bool:
+    """Whether a node differs in nothing from a revision for which it would be replaced."""
+    told = Network.parse(made.platform, made.name, described(spec, {"subnet": str(made.subnet), "vlan": made.vlan}))
+    # Without a check in the document a node has the usual one, whose port may have changed since it started.
+    usual = told.health["type"] in ("tcp", "process") and {**told.health, **HEALTH} == told.health
+    recipe = replace(told, tasks=made.tasks, checked=made.checked or not usual).recipe
+    same_image = made.image_id is None or spec.get("imageId") in (None, made.image_id)
+    return same_image and recipe == made.recipe and spec.get("secretVersions", {}) == made.secret_versions
+
+
+def revision_of(spec: Json, document: Json, network: Network, now: str) -> Revision:
+    """A revision for a node that fits none. Its tasks count as done, for no node starts before they are."""
+    template = {name: value for name, value in described(spec, document).items() if name in TEMPLATE}
+    health = {**HEALTH, **template["health"]}
+    if network.checked and health == network.health:
+        template["health"] = document["health"]
+    elif health == {**HEALTH, **usual_check(network.served)}:
+        del template["health"]
+    tasks, secrets = tuple(template.get("tasks", ())), spec.get("secretVersions", {})
+    return Revision(template, spec.get("imageId"), at=now, by=BY, done=tasks, secrets=secrets)
+
+
+def rollout_for(old: Rollout, running: Collection[int], now: str, *, adopt: bool) -> Rollout:
+    """The rollout of a network whose nodes have these revisions: they are wanted if `adopt`, else replaced."""
+    if set(running) <= ({old.before, old.to} if old.active else {old.wanted}):
+        return old
+    other = max(number for number in running if number != old.wanted)
+    new = Rollout(old.safe, other, max(old.newest, other), DONE, at=now, by=BY)
+    if not adopt:
+        return replace(new, before=other, to=old.wanted, state=RUNNING)
+    if rest := set(running) - {other}:  # nobody knows whether it was going on or being undone
+        return replace(new, before=min(rest), state=PAUSED, reason="it was under way when the store was restored")
+    return new

@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""All that settling writes, and how that is told."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from odyssey.model.naming import NETCONF, is_controller
+from odyssey.model.snapshot import Snapshot
+from odyssey.planning.documents import whole_intent
+from odyssey.planning.netconf import device_documents
+from odyssey.settling.members import Documents, Json, Member, below, committed, lost_records
+from odyssey.settling.state import settled
+from rdmp.records import TxRecord
+from rdmp.roles import reserved_role
+
+_DERIVED = frozenset({"slots", "pins", "tx", "at", "by", "mac", "newest"})
+"""Fields whose change tells a person nothing."""
+_VALUE = 40
+"""Characters of a value that are shown."""
+
+
+@dataclass(frozen=True, slots=True)
+class Settlement:
+    """`changes` of state documents, and `records` of transactions; `lines` tell both, `notes` what is left to do."""
+
+    changes: Mapping[str, Json | None]
+    records: Sequence[TxRecord]
+    lines: Sequence[str]
+    notes: Sequence[str]
+
+
+def intent_of(members: Mapping[str, Member]) -> Documents | None:
+    """What the controller holds that has heard most; None if none has a journal."""
+    able = [one for name, one in sorted(members.items()) if is_controller(name) and "inventory" in one.documents]
+    return max(able, key=lambda one: one.seq).documents if able else None
+
+
+def device_changes(state: Snapshot, netconf: Member) -> dict[str, Json | None]:
+    """What odyssey-netconf has to be given so that switches are configured as a state says."""
+    held = {f"device/{name}": one for name, one in below(netconf.documents, "device/").items()}
+    return _changes(held, device_documents(state))
+
+
+def lost_revocations(known: Documents, members: Mapping[str, Member]) -> dict[str, Json]:
+    """By subject, the newer ones that controllers remember. An agent is not believed: it could shut anybody out."""
+    told = (one for name, member in members.items() if is_controller(name) for one in member.revoked)
+    rising = sorted(told, key=lambda one: one["before"])
+    return {one["subject"]: one for one in rising if one["before"] > known.get(one["subject"], {}).get("before", 0)}
+
+
+def settle(
+    documents: Documents, records: Sequence[TxRecord], members: Mapping[str, Member], *, adopt: bool, cluster: str,
+    now: str,
+) -> Settlement:  # fmt: skip
+    """Settle the state `documents` and transactions of a store with the members that were heard. Raises Unsettled."""
+    decided = committed(records, members)
+    after = {name: member.after(decided) for name, member in members.items()}
+    agents = {name: member for name, member in after.items() if reserved_role(name) is None}
+    store, intent = Snapshot().folded(documents), intent_of(after)
+    state, notes = settled(store, intent, agents, adopt=adopt, cluster=cluster, now=now)
+    before = store.documents()
+    changes = _changes(before, state.documents())
+    lines = [line for key, new in changes.items() if (line := _line(key, before.get(key), new))]
+    for tx in sorted({(entry.id, entry.seq) for member in members.values() for entry in member.in_doubt}):
+        lines.append(f"~ transaction {tx[0]}: in doubt -> {'committed' if tx in decided else 'aborted'}")
+    theirs = _changes(intent, whole_intent(state)) if intent is not None else {}
+    theirs |= device_changes(state, after[NETCONF]) if NETCONF in after else {}
+    lines += [f"{'~' if new else '-'} in the switches: {key}" for key, new in theirs.items()]
+    for key, network in sorted(state.networks.items()):
+        if (running := len(state.admitted(key))) != network.count:
+            lines.append(f"~ nodes of {key}: {running} -> {network.count}")
+    if intent is None:
+        notes = [*notes, "no controller told what it holds: the switches get the policy of the store"]
+    return Settlement(changes, lost_records(records, members, decided), lines, notes)
+
+
+def _changes(old: Documents, new: Documents) -> dict[str, Json | None]:
+    return {key: new.get(key) for key in sorted({*old, *new}) if old.get(key) != new.get(key)}
+
+
+def _line(key: str, old: Json | None, new: Json | None) -> str | None:
+    kind, name = key.partition("/")[0], key.replace("/", " ", 1)
+    if new is None:
+        return f"- {name}"
+    if old is not None:
+        told = ", ".join(_differences(old, new, ""))
+        return f"~ {name}: {told}" if told else None
+    if kind == "fenced":
+        return f"- container {new['name']} on {new['host']}: is stopped, its volumes stay"
+    forms = {"node": ": {phase} on {host}", "revision": ": {template[image]}", "rollout": ": {from} -> {to}, {state}"}
+    return f"+ {name}{forms.get(kind, '').format_map(new)}"
+
+
+def _differences(old: Json, new: Json, path: str) -> Iterator[str]:
+    for name in sorted({*old, *new} if path else {*old, *new} - _DERIVED):
+        was, now = old.get(name), new.get(name)
+        if was == now:
+            continue
+        if isinstance(was, Mapping) and isinstance(now, Mapping) and name != "environment":  # it may be private
+            yield from _differences(was, now, f"{path}{name}.")
+        elif isinstance(was, str | int) and isinstance(now, str | int):
+            yield f"{path}{name} {str(was)[:_VALUE]} -> {str(now)[:_VALUE]}"
+        else:
+            yield f"{path}{name} {'added' if was is None else 'removed' if now is None else 'changed'}"

@@ -1,0 +1,325 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The state after settling.
+
+Which nodes run, and how the fabric is cabled, are facts and always come from the members. Only what is *wanted*
+(platforms, revisions, counts) is a choice. So settling itself starts and stops nothing: the decider does what is left,
+as gently as ever.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from ipaddress import IPv4Address
+from typing import Any
+
+import schemas
+from odyssey.model import naming
+from odyssey.model.hosts import Fenced
+from odyssey.model.platform import SCALE
+from odyssey.model.revisions import TEMPLATE, Revision, template_of
+from odyssey.model.secrets import Secret, number
+from odyssey.model.snapshot import Snapshot
+from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NetworkState, NodeState
+from odyssey.planning.balance import balanced
+from odyssey.planning.builder import returning
+from odyssey.planning.documents import binding, whole_intent
+from odyssey.settling import fabric
+from odyssey.settling.members import Documents, Json, Member, Unsettled, below
+from odyssey.settling.revisions import BY, described, first_path, is_made_from, revision_of, rollout_for
+
+STRAY = "the restored store has no place for it"
+
+
+def stray(host: str, spec: Json) -> Fenced:
+    """A node that runs and belongs nowhere. Whatever is fenced is stopped when its host is there; volumes stay."""
+    return Fenced(spec["node"], spec["platform"], spec["network"], host, IPv4Address(spec["address"]), STRAY)
+
+
+def settled(
+    store: Snapshot, intent: Documents | None, agents: Mapping[str, Member], *, adopt: bool, cluster: str, now: str
+) -> tuple[Snapshot, Sequence[str]]:
+    """The new state, and what people should know of it. Raises Unsettled.
+
+    `intent` is what the controller holds, None if none can tell. With `adopt` what the members have is wanted.
+    """
+    if store.inventory is None and not adopt:
+        raise Unsettled("the store is empty, so every node would be stopped; import a backup, or take the members")
+    work = _Settling(store, _presumed(store, agents) if intent is None else intent, agents, adopt, now)
+    if "inventory" in work.intent:
+        work.hosts(cluster)
+    work.secrets()
+    if adopt:
+        work.platforms()
+    work.networks()
+    work.nodes()
+    for key in work.state.networks:
+        work.count(key)
+    work.homes()
+    work.finish()
+    return work.state, work.notes
+
+
+def _presumed(store: Snapshot, agents: Mapping[str, Member]) -> Documents:
+    """Without a controller: the policy of the store, and the nodes of the agents."""
+    intent = {key: one for key, one in whole_intent(store).items() if one.get("host") not in agents}
+    for host, agent in sorted(agents.items()):
+        for name, held in below(agent.documents, "node/").items():
+            spec = held["spec"]
+            if (key := naming.network_key(spec["platform"], spec["network"])) not in store.networks:
+                raise Unsettled(f"{host} runs {name}, and only a controller knows {key}; import a newer backup")
+            if f"{host}/{name}" not in store.fenced:
+                phase = DRAINING if spec["neighbours"].get("draining") else held["phase"]
+                node = NodeState.parse({**spec, "ordinal": 0, "host": host, "phase": phase})
+                intent[naming.binding_document(name)] = binding(node, phase)
+    places = Counter(one["address"] for one in below(intent, "binding/").values())
+    if twice := [address for address, count in places.items() if count > 1]:
+        raise Unsettled(f"two nodes have the address {twice[0]}, and only a controller knows which of them serves")
+    return intent
+
+
+class _Settling:
+    """The steps of `settled`, each on the `state` that those before have left."""
+
+    def __init__(self, store: Snapshot, intent: Documents, agents: Mapping[str, Member], adopt: bool, now: str) -> None:
+        self.state = self._store = store
+        self.intent = intent
+        self.notes: list[str] = []
+        self._agents = agents
+        self._adopt = adopt
+        self._now = now
+        self._described: set[str] = set()  # networks that are known only by their nodes
+        self._bindings: dict[str, list[Json]] = {}
+        self._held: dict[str, Json] = {}  # an agent is believed only for nodes that the controller has on its host
+        for name, bound in sorted(below(intent, "binding/").items()):
+            self._bindings.setdefault(bound["network"], []).append(bound)
+            held = agents.get(bound["host"], Member()).documents.get(naming.node_document(name))
+            if held is not None and held["spec"]["address"] == bound["address"]:
+                self._held[name] = held
+
+    def _set(self, changes: Mapping[str, Json | None]) -> None:
+        self.state = self.state.folded(changes)
+
+    def _declared(self, key: str) -> Json:
+        platform, _, name = key.partition("/")
+        found: Json = self.state.platforms[platform].document["networks"][name]
+        return found
+
+    def _declare(self, key: str, network: Json) -> None:
+        platform, _, name = key.partition("/")
+        document = self.state.platforms[platform].document
+        networks = {**document["networks"], name: network}
+        self._set({naming.platform_document(platform): {**document, "networks": networks}})
+
+    def hosts(self, cluster: str) -> None:
+        self._set(fabric.inventory(self._store, self.intent["inventory"], self._agents, cluster))
+        known = self._store.inventory.hosts if self._store.inventory is not None else {}
+        if new := sorted(self.intent["inventory"]["hosts"].keys() - known):
+            self.notes.append(f"no new node starts on {', '.join(new)} until the inventory is applied again")
+
+    def secrets(self) -> None:
+        """Hosts forget old values, so the newest one counts: of those that most hosts with this secret have."""
+        for key in sorted({key for agent in self._agents.values() for key in agent.secrets} | {*self._store.secrets}):
+            holders = [set(agent.secrets[key]) for agent in self._agents.values() if agent.secrets.get(key)]
+            versions, old = Counter(itertools.chain(*holders)), self._store.secrets.get(key)
+            agreed = sorted(version for version, count in versions.items() if 2 * count > len(holders))
+            newest = max(agreed, key=number, default=None)
+            if newest is not None and (old is None or number(newest) > old.number):
+                self._set({naming.secret_document(key): Secret(newest, at=self._now, by=BY).document()})
+            elif old is not None and not old.removed and old.version not in versions:
+                self.notes.append(f"no host that was heard has the secret {key}: set it again, or remove it")
+
+    def platforms(self) -> None:
+        """Networks and policy as the controller has them; a new network as its nodes describe it."""
+        bases: dict[str, dict[str, Any]] = {}
+        for key in sorted(below(self.intent, "network/")):
+            bound, network = self._bindings.get(key, []), self._store.network(key)
+            spec = next((self._held[one["node"]]["spec"] for one in bound if one["node"] in self._held), None)
+            if network is not None and (spec is None or self._has_volumes(key, spec)):
+                bases[key] = dict(self._declared(key))
+            elif spec is not None:
+                phases = Counter(one["phase"] for one in bound)
+                bases[key] = described(spec, {"scale": {"min": 0, "max": len(bound), "standby": phases[STANDBY]}})
+                self._described.add(key)
+                del bases[key]["health"]  # its revision brings it back, unless it is the usual one
+            else:
+                self.notes.append(f"{key} is dropped, for no node tells what it is: apply its platform again")
+        documents: dict[str, Any] = dict.fromkeys(self._store.platforms)
+        for key, base in bases.items():
+            platform, _, name = key.partition("/")
+            if documents.get(platform) is None:
+                old = self._store.platforms.get(platform)
+                documents[platform] = {**(old.document if old else {"platform": platform}), "networks": {}}
+            documents[platform]["networks"][name] = fabric.wired(key, base, self.intent, bases)
+        self._set({naming.platform_document(name): document for name, document in documents.items()})
+
+    def _has_volumes(self, key: str, spec: Json) -> bool:
+        """Whether a node keeps its data where its network says; else that is another network of the same name."""
+        network = self.state.network(key)
+        assert network is not None
+        return first_path(spec) == network.first_path
+
+    def networks(self) -> None:
+        """A state for each network, under the id that the switches know it by."""
+        store = self._store
+        keys = [network.key for platform in self.state.platforms.values() for network in platform.networks.values()]
+        changes: dict[str, Json | None] = {}
+        for key in store.networks.keys() - keys:
+            revisions = (naming.revision_document(key, one) for one in store.numbers(key))
+            changes |= dict.fromkeys((naming.network_document(key), naming.rollout_document(key), *revisions))
+            if homes := store.networks[key].homes:
+                changes[naming.homes_document(key)] = {"homes": homes}
+        ids = {key: one["id"] for key, one in below(self.intent, "network/").items()}
+        free = itertools.filterfalse(set(ids.values()).__contains__, itertools.count(1))
+        for key in keys:
+            old = store.networks.get(key) or NetworkState(key, 0, 0, store.left.get(key, {}))
+            service = self.intent.get(naming.service_document(key), {})
+            slots, pins = tuple(service.get("slots", ())), service.get("pins", {})
+            new = replace(old, id=ids.get(key) or next(free), slots=slots, pins=pins)
+            changes |= {naming.network_document(key): new.document(), naming.homes_document(key): None}
+        self._set(changes)
+
+    def nodes(self) -> None:
+        """A node is there if the controller has it. What else may run is fenced."""
+        nodes: dict[str, NodeState] = {}
+        for key in self.state.networks:
+            found = [node for bound in self._bindings.get(key, ()) if (node := self._node(key, bound)) is not None]
+            self._roll(key, found)
+            nodes |= {node.name: node for node in found}
+        changes: dict[str, Json | None] = dict.fromkeys(map(naming.node_document, self._store.nodes))
+        changes |= {naming.node_document(name): node.document() for name, node in nodes.items()}
+        seen = [stray(node.host, node.document()) for node in self._store.nodes.values()]
+        seen = [one for one in (*seen, *self._store.fenced.values()) if one.host not in self._agents]
+        seen += [stray(one["host"], _named(one)) for one in itertools.chain(*self._bindings.values())]
+        for host, agent in self._agents.items():
+            seen += [stray(host, held["spec"]) for held in below(agent.documents, "node/").values()]
+        changes |= {f"fenced/{place}": None for place in self._store.fenced}
+        for one in seen:
+            if one.name not in nodes or nodes[one.name].host != one.host:
+                kept = self._store.fenced.get(f"{one.host}/{one.name}", one)
+                changes[naming.fenced_document(one.host, one.name)] = kept.document()
+        self._set(changes)
+
+    def _node(self, key: str, bound: Json) -> NodeState | None:
+        name, made = bound["node"], self.state.made(key)
+        assert made is not None
+        held, old = self._held.get(name), self._store.nodes.get(name)
+        ordinal = naming.node_ordinal(made.platform, made.name, name)
+        place = {"subnet": made.subnet, "subnet6": made.subnet6, "vlan": made.vlan}
+        wired = self.intent[naming.network_document(key)]
+        if ordinal is None or any(str(wired.get(part)) != str(value) for part, value in place.items()):
+            return None
+        if old is not None and binding(old, bound["phase"]) != bound:
+            old = None
+        new = NodeState.parse({**_named(bound), "ordinal": ordinal, "image": made.image, "imageId": made.image_id})
+        node = replace(old, phase=new.phase) if old is not None else replace(new, revision=made.revision)
+        if held is None:  # its host is not heard, or has lost its journal
+            return node if old is not None or node.host not in self._agents else None
+        spec = held["spec"]
+        if not self._has_volumes(key, spec):
+            return None
+        return replace(
+            node, revision=self._revision(key, spec, node.revision), image=spec["image"], image_id=spec.get("imageId"),
+            joined=spec["neighbours"].get("member", {}).get("joined", node.joined), tx=node.tx or held["tx"],
+        )  # fmt: skip
+
+    def _revision(self, key: str, spec: Json, likely: int) -> int:
+        """The number of a node's revision, which is added if the store lacks it."""
+        rollout, numbers = self.state.rollout(key), self.state.numbers(key)
+        network, first = self.state.network(key), not numbers and key not in self._store.networks
+        assert network is not None
+        for one in () if first else (likely, rollout.wanted, *reversed(numbers)):
+            if (made := self.state.made(key, one)) is not None and is_made_from(spec, made):
+                return one
+        if not first and not numbers:  # the document stands for revision 1, and is about to change
+            self._set({naming.revision_document(key, 1): Revision(template_of(self._declared(key))).document()})
+        new = 1 if first else max([rollout.newest, *numbers]) + 1
+        revision = revision_of(spec, self._declared(key), network, self._now)
+        self._set({naming.revision_document(key, new): revision.document()})
+        return new
+
+    def _roll(self, key: str, nodes: Sequence[NodeState]) -> None:
+        """Say which revision is wanted, beside those that run."""
+        old = self.state.rollout(key)
+        running = {node.revision for node in nodes if node.phase != DRAINING and node.name in self._held}
+        new = rollout_for(old, running, self._now, adopt=self._adopt)
+        if (revision := self.state.revision(key, new.wanted)) is not None:
+            if new.wanted != old.wanted or key in self._described:
+                kept = {name: value for name, value in self._declared(key).items() if name not in TEMPLATE}
+                self._declare(key, {**kept, **revision.template})
+            secrets = {name: self._version(key, name, version) for name, version in revision.secrets.items()}
+            if secrets != revision.secrets:
+                self._set({naming.revision_document(key, new.wanted): replace(revision, secrets=secrets).document()})
+        if (new := replace(new, newest=max([new.newest, *self.state.numbers(key)]))) != old:
+            self._set({naming.rollout_document(key): new.document()})
+
+    def _version(self, key: str, name: str, version: str) -> str:
+        """The version of a secret with which a node can start: the newest, where every host has forgotten this one."""
+        secret = f"{key.partition('/')[0]}/{name}"
+        kept = any(version in agent.secrets.get(secret, ()) for agent in self._agents.values())
+        return version if kept or secret not in self.state.secrets else self.state.secrets[secret].version
+
+    def count(self, key: str) -> None:
+        """How many nodes a network wants, who of them has to come back to a volume, and who serves which slot."""
+        state, network, store = self.state.networks[key], self.state.network(key), self._store
+        assert network is not None
+        admitted = {node.name for node in self.state.admitted(key)}
+        waiting = {one.name for one in self.state.left_behind() if one.key == key and network.stateful}
+        if self._adopt and len(admitted) != len(store.nodes_of(key, ADMITTED)):
+            count = len(admitted | waiting)
+            if count > network.scale.max and not self.state.rollout(key).active:
+                declared = self._declared(key)
+                self._declare(key, {**declared, "scale": {**declared.get("scale", SCALE), "max": count}})
+            else:
+                count = network.scale.clamp(count)
+            state = replace(state, count=count)
+        if admitted != {node.name for node in store.admitted(key)}:
+            state = replace(state, returning=returning(replace(store, fenced=self.state.fenced), self.state, state))
+        if state.slots != store.networks.get(key, state).slots and admitted == {n.name for n in store.admitted(key)}:
+            self.notes.append(f"weights of the nodes of {key} are those of the store")
+        if (state := balanced(self.state, state)) != self.state.networks[key]:
+            self._set({naming.network_document(key): state.document()})
+
+    def homes(self) -> None:
+        """A node's data is where it runs, else where it ran last: a volume may have moved, and its old copy stayed."""
+        used = sorted(
+            (one["used"], name.rpartition("-")[0], host)
+            for host, agent in self._agents.items() for name, one in below(agent.documents, "volume/").items()
+        )  # fmt: skip
+        last = {node: host for _, node, host in used}
+        ran = {(node, host) for _, node, host in used}
+        for key, old in self.state.homes().items():
+            homes = {node: last[node] if (node, host) in ran else host for node, host in old.items()}
+            if (network := self.state.network(key)) is not None and network.stateful:
+                homes |= {node.name: node.host for node in self.state.nodes_of(key)}
+            if homes != old and network is not None:
+                self._set({naming.network_document(key): replace(self.state.networks[key], homes=homes).document()})
+            elif homes != old:
+                self._set({naming.homes_document(key): {"homes": homes}})
+
+    def finish(self) -> None:
+        """Check and tell the documents that were made here, and drop the older wishes that would overwrite them."""
+        for name in sorted({*self._store.platforms, *self.state.platforms}):
+            new = self.state.platforms.get(name)
+            if new is not None and (unknown := self._unknown_borders(name)):
+                raise Unsettled(f"{name} needs the border {unknown[0]}, which is gone; take the members")
+            if new == self._store.platforms.get(name):
+                continue
+            self._set({naming.wanted_document(name): None})
+            if new is not None:
+                if faults := schemas.validate("platform", new.document):
+                    raise Unsettled(f"what runs of {name} is no platform: {faults[0].message}; take the store")
+                self.notes.append(f"{name} is described from what runs: apply its document again for the rest")
+
+    def _unknown_borders(self, platform: str) -> list[str]:
+        assert self.state.inventory is not None
+        networks, known = self.state.platforms[platform].networks.values(), self.state.inventory.fabric.borders
+        return [name for one in networks for name in (*one.exposed_to, *one.reaches) if name not in known]
+
+
+def _named(bound: Json) -> Json:
+    """A binding with `platform` and `network` as the documents of nodes have them."""
+    platform, _, network = bound["network"].partition("/")
+    return {**bound, "platform": platform, "network": network}

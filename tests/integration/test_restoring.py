@@ -1,0 +1,226 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""odysseyd on a store that was set back, with real agents and journals on hosts that are only a dictionary."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+import sqlite3
+from collections.abc import AsyncIterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from agents.participant import AgentParticipant
+from agents.vault import Vault
+from lab.databases import PostgreSQL
+from odyssey.config import Config, StoreSettings
+from odyssey.daemon import running
+from odyssey.importing import import_file
+from odyssey.state.backup import read, restore
+from odyssey.state.backups import Backups
+from odyssey.state.store import Set, StoreError
+from rdmp.enrolment import pki_files
+from rdmp.journal import Journal
+from rdmp.participant import Effect, Transaction
+from rdmp.participant_table import Meta, Write
+from rdmp.rpc import RpcError
+from tests.integration.orchestra import HOSTS, IMAGE, INVENTORY, Json, Orchestra, Recorder
+from tests.integration.stores import Stores
+from tests.unit.agents.fake_driver import FakeDriver
+from tests.unit.planning.worlds import network, platform
+from tests.waiting import until
+
+
+class Host(FakeDriver):
+    async def images(self, references: Sequence[str]) -> Mapping[str, str | None]:
+        return dict.fromkeys(references, IMAGE)
+
+
+class Controller(Recorder):
+    async def commit(self, tx: Transaction, stage: str) -> Effect:
+        await super().commit(tx, stage)
+        changes = tx.operation["stages"][stage]["changes"]
+        return Effect(state={key: one and {"seq": tx.seq, "document": one} for key, one in changes.items()})
+
+
+class Cluster(Orchestra):
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        self.hosts = {name: Host() for name in HOSTS}
+        self.limits = replace(self.limits, start_grace=0.01)
+        self.members["controller"] = Controller("controller")
+        for name, host in self.hosts.items():
+            vault = Vault(folder / name, pki_files(folder / "members" / name))
+            self.members[name] = AgentParticipant(host, name, lambda *_: None, vault)
+
+    async def scale(self, count: int) -> None:
+        system = {"platform": "shop", "Network": {"name": "app", "count": count}}
+        assert (await self.serve("scaleNetwork", f"to-{count}", system))["state"] == "done"
+
+    def running(self) -> dict[str, str]:
+        return {node: name for name, host in self.hosts.items() for node in host.standing}
+
+    async def agrees(self, count: int) -> None:
+        async def look() -> bool:
+            nodes = {one["node"]: one["host"] for one in (await self.ask("node.list"))["nodes"]}
+            found = await self.ask("store.compare")
+            return len(nodes) == count and nodes == self.running() and not (found["differences"] or found["unheard"])
+
+        await until(look, f"{count} nodes everywhere", evidence=self.running)
+
+    def copy(self) -> None:
+        with contextlib.closing(sqlite3.connect(self.folder / "state/odyssey.db")) as database:
+            database.execute("VACUUM INTO ?", (str(self.folder / "copy"),))
+
+    async def back(self, *, imported: bool = False) -> None:
+        """Start on the copy or the backup, and wait for all members that run."""
+        await self.stop()
+        shutil.rmtree(state := self.folder / "state")
+        state.mkdir()
+        if imported:
+            await import_file(self.folder / "backup", Config(cluster="lab", state_dir=state, pki_dir=state))
+        else:
+            shutil.copy(self.folder / "copy", state / "odyssey.db")
+        await self.start()
+        await self.connected()
+
+    async def connected(self) -> None:
+        await until(lambda: self.hub and self.hub.connected("agent", "controller").keys() == self._runners.keys())
+
+    async def refusal(self, method: str, **params: Any) -> str:
+        with pytest.raises(RpcError) as caught:
+            await self.ask(method, **params)
+        return caught.value.message
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
+    whole = Cluster(tmp_path)
+    await whole.start()
+    await whole.join()
+    await whole.serve("setInventory", "inventory", {"document": INVENTORY})
+    app = network(1, count=3, drain={"timeout": 0})
+    await whole.serve("addPlatform", "shop", {"document": platform({"app": app})})
+    yield whole
+    await whole.leave()
+    await whole.stop()
+
+
+@pytest.mark.parametrize(("restarts", "take", "count"), [(0, "members", 5), (2, "store", 3)])
+async def test_a_copy_that_is_put_back_is_noticed(cluster: Cluster, restarts: int, take: str, count: int) -> None:
+    cluster.copy()
+    await cluster.scale(5)
+    await cluster.ask("ca.revoke", subject="operator/mallory", force=True)
+    for _ in range(restarts):
+        await cluster.stop()
+        await cluster.start()
+        await cluster.connected()
+    await cluster.back()
+    assert [one["subject"] for one in (await cluster.ask("alarm.list"))["alarms"]] == ["store/restored"]
+    with pytest.raises(RpcError, match="nothing was done: the store is restored"):
+        await cluster.scale(1)
+    assert "binding/shop-app-5" in cluster.members["controller"].documents
+    assert await cluster.ask("store.compare", take=take) == await cluster.ask("store.settle", take=take)
+    await cluster.agrees(count)
+    await cluster.stop()
+    await cluster.start()
+    await cluster.connected()
+    await cluster.scale(6)
+    assert "operator/mallory" in str(await cluster.ask("revocation.list"))
+    assert "not restored" in await cluster.refusal("store.settle")
+
+
+async def test_a_backup_can_be_imported_twice(cluster: Cluster) -> None:
+    pieces: list[Json] = []
+    async with cluster.operator() as client:
+        await client.call("store.export", {}, on_progress=pieces.append)
+    (cluster.folder / "backup").write_text("".join(one["text"] for one in pieces))
+    for count in (4, 5):
+        await cluster.back(imported=True)
+        await cluster.ask("store.settle")
+        await cluster.scale(count)
+        await cluster.agrees(count)
+
+
+@pytest.mark.parametrize(("decided", "without"), [(False, []), (True, []), (True, ["h1"])])
+async def test_who_is_in_doubt_does_what_the_others_did(cluster: Cluster, decided: bool, without: list[str]) -> None:
+    """The copy is made before the decision; h1 has voted and does not hear it."""
+    gate = cluster.members["controller"].gates["prepare"] = asyncio.Event()
+    with patch.object(cluster.members["h1"], "voted") as voted:
+        scaling = asyncio.create_task(cluster.scale(4))
+        await until(lambda: voted.called)
+    if not decided:
+        await cluster.ask("store.doubt")
+    cluster.copy()
+    await cluster.leave("h1")
+    gate.set()
+    await until(lambda: not decided or "binding/shop-app-4" in cluster.members["controller"].documents)
+    scaling.cancel()
+    await asyncio.gather(scaling, return_exceptions=True)
+    await cluster.back()
+    assert "h1: it is not connected" in await cluster.refusal("store.settle")
+    await cluster.join("h1")
+    await cluster.ask("store.settle", without=without)
+    await cluster.agrees(4 if decided else 3)
+    assert not decided or cluster.hosts["h1"].standing["shop-app-4"].tx == "to-4.1"
+
+
+async def test_a_host_that_was_left_out_lets_go_of_what_only_it_knows(cluster: Cluster) -> None:
+    cluster.copy()
+    await cluster.scale(4)
+    await cluster.leave("h1")
+    await cluster.back()
+    await cluster.ask("store.settle", without=["h1", "controller"])
+    await cluster.join("h1")
+    await cluster.agrees(3)
+
+
+async def test_one_agent_can_neither_halt_the_cluster_nor_use_up_its_epochs(cluster: Cluster) -> None:
+    await cluster.leave("h3")
+    journal = Journal(cluster.folder / "members/h3/journal.db")
+    await journal.open()
+    await journal.write([Write(1, meta=Meta(epoch=2_000_000))])
+    await journal.close()
+    joining = asyncio.create_task(cluster.join("h3"))
+    await until(lambda: cluster.hub and cluster.hub.fenced())
+    joining.cancel()
+    await cluster.scale(4)
+    await cluster.ask("store.doubt")
+    await cluster.connected()
+    assert "h3: epoch 2000000" in await cluster.refusal("store.settle")
+    await cluster.ask("store.settle", without=["h3"])
+    assert (await cluster.ask("status"))["epoch"] == 2
+
+
+async def test_netconf_is_brought_up_to_date_after_settling(cluster: Cluster) -> None:
+    netconf = cluster.members["netconf"] = Controller("netconf", documents={"device/sw9": {}})
+    journal = Journal(cluster.folder / "members/netconf/journal.db")
+    journal.path.parent.mkdir()
+    await journal.open()
+    await journal.write([Write(1, state=netconf.documents)])
+    await journal.close()
+    await cluster.join("netconf")
+    await cluster.ask("store.doubt")
+    assert (await cluster.ask("store.settle"))["differences"] == ["- in the switches: device/sw9"]
+    await cluster.agrees(3)
+
+
+async def test_a_torn_store_is_never_led_and_takes_the_import_again(tmp_path: Path, postgresql: PostgreSQL) -> None:
+    config = Config(cluster="lab", state_dir=tmp_path, pki_dir=tmp_path, store=StoreSettings(postgresql.fresh()))
+    async with Stores(tmp_path, None) as old, Stores(tmp_path, config.store.url) as new:
+        source, target = await old.leader("o1"), await new.opened()
+        await source.commit(Set("state/inventory", INVENTORY))
+        file = await Backups(source, "lab", tmp_path, 0).write("test")
+        with patch.object(target, "forget_audit", side_effect=StoreError), pytest.raises(StoreError):
+            await restore(target, read(file), "lab", "o1")
+    with pytest.raises(StoreError, match="import into the store has not ended"):
+        async with running(config):
+            pass
+    await import_file(file, config)
+    async with running(config) as hub:
+        assert hub.fence.suspended

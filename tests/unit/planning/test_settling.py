@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What an older state becomes beside members that have gone on."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from odyssey.model.snapshot import Snapshot
+from odyssey.planning.documents import neighbours, node_spec, reachable, whole_intent
+from odyssey.planning.revise import replaced
+from odyssey.planning.steps import PlanRefused
+from odyssey.settling.members import Member, Unsettled
+from odyssey.settling.settlement import Settlement, device_changes, settle
+from tests.unit.deciding.cluster import Cluster
+from tests.unit.planning import wishes
+from tests.unit.planning.worlds import Json, World, network, opening, platform, running, service, shop
+
+
+def members(world: World) -> dict[str, Member]:
+    """The journals, once all is carried out."""
+    state = world.state
+    assert state.inventory is not None
+    held: dict[str, Json] = {
+        host: {"agent/prefer": {"avoid": world.avoid.get(host, [])}} for host in state.inventory.hosts
+    }
+    for name, node in state.nodes.items():
+        made = state.definition(node)
+        assert made is not None
+        spec = node_spec(node, made, state.inventory, neighbours(name, 1, reachable(state, made)))
+        held[node.host][f"node/{name}"] = {"spec": spec, "phase": node.phase, "tx": node.tx}
+    return {"controller": Member(whole_intent(state)), **{host: Member(one) for host, one in held.items()}}
+
+
+def settled(old: Snapshot, heard: Mapping[str, Member], *, adopt: bool = True) -> tuple[Snapshot, Settlement]:
+    found = settle(old.documents(), (), heard, adopt=adopt, cluster="lab", now="2026-01-01T00:00:00Z")
+    return old.folded(found.changes), found
+
+
+def changed(**app: Any) -> Json:
+    document = shop()
+    document["networks"]["app"] |= app
+    return document
+
+
+def blog(dice: random.Random) -> Json:
+    kinds: list[Json] = [{"stateful": {"volume": "/a"}}, {"volumes": {"/b": {}}}, {"peers": opening(7), "control": {}}]
+    web = network(1, count=2, dependsOn={"db": opening(dice.choice([5, 6]))}, **service(1), user="1000")
+    web["exposedTo"] = {"edge": opening(443)}
+    web["health"]["interval"] = 1
+    del web[dice.choice(["health", "resources", "exposedTo"])]
+    return platform({"web": web, "db": network(dice.choice([2, 3]), **dice.choice(kinds))}, "blog")
+
+
+def live(cluster: Cluster, dice: random.Random) -> None:
+    for _ in range(3):
+        wish = dice.choice([
+            wishes.scale_network("shop", "app", dice.randint(1, 4)), wishes.remove_platform("blog"),
+            wishes.apply_platform(blog(dice)), wishes.apply_platform(blog(dice)),
+            wishes.apply_platform(changed(environment={"V": str(dice.randint(1, 3))})),
+            wishes.set_maintenance("sw2", dice.random() < 0.5),
+        ])  # fmt: skip
+        with contextlib.suppress(PlanRefused):
+            cluster.world.wish(wish)
+        cluster.settle(10)
+
+
+def goes_on(world: World, state: Snapshot) -> Cluster:
+    """The cluster after settling, with its controller up to date and its nodes told."""
+    new = world.copy()
+    new.state, new.intent = replace(state, index=world.state.index), whole_intent(state)
+    del new.intent["inventory"]
+    for name, node in state.nodes.items():
+        made = state.network(node.key)
+        assert made is not None
+        new.files[name] = neighbours(name, 0, reachable(state, made))
+    return Cluster(new)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_after_any_history_either_side_can_be_taken(seed: int) -> None:
+    dice, cluster = random.Random(seed), Cluster(world := running())
+    live(cluster, dice)
+    old = world.state
+    for adopt in (True, False):
+        assert settled(old, members(world), adopt=adopt)[1] == Settlement({}, [], [], [])
+    live(cluster, dice)
+
+    state, _ = settled(old, members(world))
+    assert whole_intent(state) == whole_intent(world.state) and state.maintenance == world.state.maintenance
+    assert not goes_on(world, state).step().goals
+    assert not any(replaced(state, one) for one in world.state.platforms.values()), "the real documents replace nobody"
+
+    back = goes_on(world, settled(old, members(world), adopt=False)[0])
+    back.settle(10)
+    end = back.world.state
+    assert end.platforms == old.platforms and not end.fenced
+    for key in old.networks:
+        assert [node.revision for node in end.admitted(key)] == [node.revision for node in old.admitted(key)]
+
+
+def test_an_empty_store_takes_everything_over_and_is_never_taken() -> None:
+    world = running()
+    state, found = settled(Snapshot(), members(world))
+    assert whole_intent(state) == whole_intent(world.state) and state.homes() == world.state.homes()
+    assert "until the inventory is applied again" in found.notes[0]
+    with pytest.raises(Unsettled, match="every node would be stopped"):
+        settled(Snapshot(), members(world), adopt=False)
+
+
+def test_an_update_that_was_under_way_is_paused() -> None:
+    cluster = Cluster(world := running())
+    old = world.state
+    world.wish(wishes.apply_platform(changed(image="demo:1")))
+    while cluster.revisions() != {1, 2}:
+        cluster.go(1)
+    rollout = settled(old, members(world))[0].rollout("shop/app")
+    assert (rollout.before, rollout.to, rollout.state) == (1, 2, "paused")
+
+
+def test_an_agent_cannot_claim_what_the_controller_has_elsewhere() -> None:
+    world = running()
+    heard, db = members(world), world.state.nodes["shop-db-1"]
+    liar = min({"h1", "h2"} - {db.host})
+    claim = {"node/shop-db-1": heard[db.host].documents["node/shop-db-1"]}
+    heard[liar] = Member({**heard[liar].documents, **claim})
+    assert list(settled(world.state, heard)[1].changes) == [f"fenced/{liar}/shop-db-1"]
+
+
+def test_without_a_controller_the_agents_tell_the_nodes() -> None:
+    world = running()
+    old = world.state
+    world.wish(wishes.scale_network("shop", "app", 4))
+    state, _ = settled(old, {**members(world), "controller": Member()})
+    assert whole_intent(state) == whole_intent(world.state)
+
+
+@pytest.mark.parametrize("adopt", [True, False])
+def test_data_is_looked_for_where_its_node_ran_last(adopt: bool) -> None:
+    world = running()
+    old, first = world.state, world.state.nodes["shop-db-1"].host
+    world.wish(wishes.remove_platform("shop"))
+    second = min({"h1", "h2"} - {first})
+    used = {host: Member({"volume/shop-db-1-data": {"used": at}}) for host, at in ((first, "2025"), (second, "2026"))}
+    assert settled(old, members(world) | used, adopt=adopt)[0].homes()["shop/db"] == {"shop-db-1": second}
+
+
+def test_the_newest_secret_of_most_hosts_counts() -> None:
+    world = running()
+    heard = members(world)
+    for host, versions in {"h1": ["2-b"], "h2": ["1-a", "2-b"], "h3": ["1-a", "9-x"]}.items():
+        heard[host] = replace(heard[host], secrets={"shop/key": versions})
+    assert settled(world.state, heard, adopt=False)[0].secrets["shop/key"].version == "2-b"
+
+
+def test_netconf_lets_go_of_a_switch_that_the_state_does_not_configure() -> None:
+    assert device_changes(running().state, Member({"device/sw9": {"vlans": []}})) == {"device/sw9": None}
