@@ -7,10 +7,13 @@ import asyncio
 import copy
 import time
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from odyssey.deciding.decide import decide
 from odyssey.orchestrator import steps
 from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.halt import Halt
@@ -61,16 +64,18 @@ async def begin(orchestra: Orchestra, service: str, system: Json) -> None:
         call.cancel()
 
 
-async def test_the_standby_node_of_a_host_that_has_not_dialled_in_yet_is_not_replaced(orchestra: Orchestra) -> None:
-    late, before = (await nodes(orchestra, "standby"))[0]["host"], await orchestra.ask("state.get")
+async def test_nothing_is_decided_while_a_host_may_only_not_have_dialled_in_yet(
+    orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await orchestra.stop()
-    await orchestra.leave(late)
+    await orchestra.leave("h3")
+    monkeypatch.setattr("odyssey.orchestrator.decider.decide", deciding := Mock(wraps=decide))
+    orchestra.limits = replace(orchestra.limits, start_grace=HOUR)
     await orchestra.start()
-    await until(lambda: orchestra.hub and len(orchestra.hub.connected("agent", "controller")) == len(HOSTS))
     await looks()
-    await orchestra.join(late)
-    await looks()
-    assert await orchestra.ask("state.get") == before
+    assert not deciding.called
+    await orchestra.join("h3")
+    await until(lambda: deciding.called)
 
 
 async def test_a_drain_that_began_by_a_clock_an_hour_back_keeps_its_time(
