@@ -23,6 +23,7 @@ OURS = (
 OPEN = {
     "event": ("#/$defs/",), "controller-methods": ("#/$defs/nic", "#/$defs/lldp"), "agent-answers": ("#",),
     "audit-record": ("#",), "session": ("#",), "revocation": ("#",),
+    "odysseyd-methods": ("#/properties/standby.report",),
 }  # fmt: skip
 """What programs tell each other of what they saw: it may grow."""
 
