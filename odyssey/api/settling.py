@@ -139,7 +139,8 @@ class Settling:
         seconds = self._all_back - asyncio.get_running_loop().time()
         await self._hub.until(lambda: needed - without <= self._connected(), seconds)
         members, unheard = await self._hear(self._connected() - without, seq)
-        if strangers := sorted(without - needed - self._connected() - (hosts := _hosts(members))):
+        hosts = set(intent["inventory"]["hosts"] if (intent := intent_of(members, records)) else ())
+        if strangers := sorted(without - needed - self._connected() - hosts):
             raise RpcError("invalid", f"$.without: {strangers[0]} is no member; those are {', '.join(sorted(needed))}")
         if hosts:  # those that have left since the backup are not waited for
             needed = needed.difference(state.get("inventory", {}).get("hosts", ())) | hosts
@@ -172,8 +173,3 @@ class Settling:
         told = await each(names, ask)
         members = {name: one for name, one in told.items() if isinstance(one, Member)}
         return members, {name: one for name, one in told.items() if isinstance(one, str)}
-
-
-def _hosts(members: Mapping[str, Member]) -> frozenset[str]:
-    intent = intent_of(members)
-    return frozenset(intent["inventory"]["hosts"] if intent is not None else ())

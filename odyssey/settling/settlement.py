@@ -31,9 +31,12 @@ class Settlement:
     notes: Sequence[str]
 
 
-def intent_of(members: Mapping[str, Member]) -> Documents | None:
-    """What the controller holds that has heard most; None if none has a journal."""
-    able = [one for name, one in sorted(members.items()) if is_controller(name) and "inventory" in one.documents]
+def intent_of(members: Mapping[str, Member], records: Sequence[TxRecord]) -> Documents | None:
+    """What the controller holds that has heard most; None if each has lost its journal, or is behind the store."""
+    theirs = (one for one in records if one.changes and any(map(is_controller, one.participants)))
+    least = max((one.seq for one in theirs if one.state == "committed"), default=0)
+    controllers = (one for name, one in sorted(members.items()) if is_controller(name))
+    able = [one for one in controllers if "inventory" in one.documents and one.seq >= least]
     return max(able, key=lambda one: one.seq).documents if able else None
 
 
@@ -58,7 +61,7 @@ def settle(
     decided = committed(records, members)
     after = {name: member.after(decided) for name, member in members.items()}
     agents = {name: member for name, member in after.items() if reserved_role(name) is None}
-    store, intent = Snapshot().folded(documents), intent_of(after)
+    store, intent = Snapshot().folded(documents), intent_of(after, records)
     state, notes = settled(store, intent, agents, adopt=adopt, cluster=cluster, now=now)
     before = store.documents()
     changes = _changes(before, state.documents())
@@ -72,7 +75,7 @@ def settle(
         if (running := len(state.admitted(key))) != network.count:
             lines.append(f"~ nodes of {key}: {running} -> {network.count}")
     if intent is None:
-        notes = [*notes, "no controller told what it holds: the switches get the policy of the store"]
+        notes = [*notes, "no controller knows as much as the store: the switches get the policy of the store"]
     return Settlement(changes, lost_records(records, members, decided), lines, notes)
 
 

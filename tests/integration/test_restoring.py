@@ -17,6 +17,7 @@ import pytest
 
 from agents.participant import AgentParticipant
 from agents.vault import Vault
+from lab.daemons import script
 from lab.databases import PostgreSQL
 from odyssey.config import Config, StoreSettings
 from odyssey.daemon import running
@@ -29,7 +30,7 @@ from rdmp.journal import Journal
 from rdmp.participant import Effect, Transaction
 from rdmp.participant_table import Meta, Write
 from rdmp.rpc import RpcError
-from tests.integration.orchestra import HOSTS, IMAGE, INVENTORY, Json, Orchestra, Recorder
+from tests.integration.orchestra import HOSTS, IMAGE, INVENTORY, Orchestra, Recorder
 from tests.integration.stores import Stores
 from tests.unit.agents.fake_driver import FakeDriver
 from tests.unit.planning.worlds import network, platform
@@ -136,10 +137,8 @@ async def test_a_copy_that_is_put_back_is_noticed(cluster: Cluster, restarts: in
 
 
 async def test_a_backup_can_be_imported_twice(cluster: Cluster) -> None:
-    pieces: list[Json] = []
-    async with cluster.operator() as client:
-        await client.call("store.export", {}, on_progress=pieces.append)
-    (cluster.folder / "backup").write_text("".join(one["text"] for one in pieces))
+    words = f"--socket {cluster.folder}/odysseyd.sock store export {cluster.folder}/backup".split()
+    assert await (await asyncio.create_subprocess_exec(script("odysseyctl"), *words)).wait() == 0
     for count in (4, 5):
         await cluster.back(imported=True)
         await cluster.ask("store.settle")
@@ -224,3 +223,12 @@ async def test_a_torn_store_is_never_led_and_takes_the_import_again(tmp_path: Pa
     await import_file(file, config)
     async with running(config) as hub:
         assert hub.fence.suspended
+
+
+async def test_who_may_only_read_gets_no_export(tmp_path: Path) -> None:
+    alone = Orchestra(tmp_path)
+    alone.roles = {"operator": {"subjects": ["operator/*"], "allow": [{"services": ["@reading"]}]}}
+    await alone.start()
+    with pytest.raises(RpcError, match="no permission"):
+        await alone.ask("store.export")
+    await alone.stop()

@@ -17,6 +17,7 @@ from odyssey.planning.revise import replaced
 from odyssey.planning.steps import PlanRefused
 from odyssey.settling.members import Member, Unsettled
 from odyssey.settling.settlement import Settlement, device_changes, settle
+from rdmp.records import TxRecord
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning import wishes
 from tests.unit.planning.worlds import Json, World, network, opening, platform, running, service, shop
@@ -138,6 +139,15 @@ def test_without_a_controller_the_agents_tell_the_nodes() -> None:
     world.wish(wishes.scale_network("shop", "app", 4))
     state, _ = settled(old, {**members(world), "controller": Member()})
     assert whole_intent(state) == whole_intent(world.state)
+
+
+def test_a_controller_that_is_behind_the_store_costs_no_node() -> None:
+    world = running()
+    stale = members(world)["controller"]
+    world.wish(wishes.scale_network("shop", "app", 4))
+    record = TxRecord("t", 9, 1, 2, "committed", {"controller": {}}, (), {"node/shop-app-4": {}})
+    heard = {**members(world), "controller": stale}
+    assert not settle(world.state.documents(), [record], heard, adopt=True, cluster="lab", now="").changes
 
 
 @pytest.mark.parametrize("adopt", [True, False])
