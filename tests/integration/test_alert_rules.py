@@ -28,6 +28,8 @@ SERIES = {
     'odyssey_orchestrator_leads{instance="o1"}': ("1+0", "0+0"),
     'odyssey_orchestrator_leads{instance="o2"}': ("0+0", "0+0"),
     'odyssey_orchestrator_standbys{instance="o1"}': ("1+0", "0+0"),
+    "odyssey_store_restored": ("0+0", "1+0"),
+    "odyssey_backup_failing": ("0+0", "1+0"),
     "odyssey_store_went_back": ("0+0", "1+0"),
     'odyssey_participant_connected{participant="h1"}': ("1+0", "0+0"),
     'odyssey_switch_connected{switch="sw1", instance="a"}': ("1+0", "0+0"),

@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from rdmp.frames import Decoder
-from rdmp.hub import Hub
 from rdmp.session import Session
 from tests.integration.rdmp_support import Cluster, Pki
 
@@ -54,7 +53,8 @@ async def test_over_tls(cluster: Cluster, tmp_path: Path, role: str) -> None:
 
 async def test_the_suite_finds_what_is_wrong(cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Decoder, "_check_header", lambda *_: None)
-    monkeypatch.setattr(Hub, "_refusal", lambda *_: None)
+    monkeypatch.setattr("rdmp.hub.hello_refusal", lambda *_, named: None)
+    monkeypatch.setattr("rdmp.fence.Fence.refusal", lambda *_: None)
     monkeypatch.setattr(Session, "_beat", lambda self, heartbeat, number: self.close("impatient"))
     async with cluster.hub() as (hub, _):
         await hub.serve_unix(tmp_path / "s")

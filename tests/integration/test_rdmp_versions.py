@@ -69,7 +69,7 @@ async def test_ranges_that_do_not_meet_are_refused_on_both_sides(
             assert caught.value.code == "version"
         monkeypatch.setattr(rdmp.dialler, "PROTOCOL_OLDEST", 2)  # a hub that chose what nobody offered
         with monkeypatch.context() as lying:
-            lying.setattr(rdmp.hub.Hub, "_refusal", lambda *_: None)
+            lying.setattr(rdmp.hub, "hello_refusal", lambda *_, named: None)
             with pytest.raises(RpcError, match="version 1 was chosen; 2 to 1 are spoken here"):
                 await cluster.client(port)
 
