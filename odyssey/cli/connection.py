@@ -26,6 +26,8 @@ TAKEOVER_SECONDS = 15.0
 
 _UNSURE = frozenset({"failed", "internal", "store_failed", "timeout"})
 """Codes of errors after which it is not sure that nothing was done."""
+_SHUT_OUT = frozenset({"certificate_ended", "certificate_revoked", "session_ended"})
+"""Codes of refusals that waiting does not mend, and whose text says what does."""
 
 
 class Session:
@@ -104,6 +106,8 @@ class Session:
                 self._client.connect()
                 return
             except (OSError, ValueError, RpcError) as error:
+                if isinstance(error, RpcError) and error.code in _SHUT_OUT:
+                    raise unreachable(self._target, error) from error
                 why = unreachable(self._target, error).message
         raise Failure(f"{failed} within {seconds(limit)}; {why}", Exit.UNREACHABLE, advice=_advice(self._target))
 
@@ -135,7 +139,7 @@ def reason(target: Target, error: BaseException) -> str:
 
 
 def _advice(target: Target, error: BaseException | None = None) -> str:
-    if isinstance(error, RpcError) and error.code == "certificate_ended":
+    if isinstance(error, RpcError) and error.code in _SHUT_OUT:
         return ""
     if isinstance(error, RpcTimeout):
         return "Somebody listens there and says nothing: odysseyd hangs; look at its process and its log"

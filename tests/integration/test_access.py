@@ -17,6 +17,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from agents.exchange import Exchange, ExchangeLimits, Parcel, Source, Unavailable
+from lab.daemons import script
 from odyssey.security import ca, sessions
 from odyssey.security.sessions import Session, Sessions
 from odyssey.state.sqlite import SqliteStore
@@ -27,7 +28,7 @@ from rdmp.rpc import RpcError
 from rdmp.tls import Caller, TlsFiles
 from tests.integration.orchestra import INVENTORY, Orchestra
 from tests.integration.test_ctl_odysseyd import Desk
-from tests.monitoring import http
+from tests.monitoring import http, run
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -152,6 +153,15 @@ async def test_what_is_signed_during_a_revocation_is_revoked(site: Site, monkeyp
     monkeypatch.setattr(ca.CertificateAuthority, "signed", slowly)
     with pytest.raises(EnrolmentError, match="was revoked"):
         await site.enrol("bob")
+
+
+async def test_a_command_that_follows_events_ends_with_the_reason(site: Site) -> None:
+    where = ("--server", f"127.0.0.1:1,127.0.0.1:{site.port}", "--pki", site.issue("operator", "bob").cert.parent)
+    following = asyncio.create_task(run(script("odysseyctl"), *where, "events", "--follow"))
+    await until(lambda: site.hub is not None and any(peer.name == "bob" for peer in site.hub.peers()))
+    await site.ask("ca.revoke", subject="operator/bob")
+    code, said = await following
+    assert code and "was revoked" in said and "did not come back" not in said
 
 
 async def test_what_would_shut_out_nobody_is_refused(site: Site) -> None:
