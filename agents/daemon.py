@@ -96,7 +96,7 @@ async def run(config: Config) -> None:
         await driver.open()
         exchange.open(config.listen)
         try:
-            await member.serve(participant, keep(), [exchange.context], lambda: figures(participant.sampler))
+            await member.serve(participant, keep(), lambda: figures(participant.sampler))
         finally:
             await exchange.close()
             await driver.close()

@@ -23,6 +23,7 @@ from http.client import HTTPException, HTTPResponse, HTTPSConnection
 from typing import Any, TypeVar
 from urllib.parse import quote, unquote
 
+from rdmp.contexts import Reloading
 from rdmp.guard import GuardedHandler, GuardedServer
 from rdmp.revocation import Revoked
 from rdmp.rpc import RpcError
@@ -153,7 +154,7 @@ class Exchange:
 
     def __init__(self, me: Identity, files: TlsFiles, limits: ExchangeLimits, revoked: Revoked | None = None) -> None:
         self.limits = limits
-        self.context = files.server_context()
+        self._context = Reloading(files)
         self._me = me
         self._files = files
         self._revoked = revoked or Revoked()
@@ -176,7 +177,7 @@ class Exchange:
             return
         self._server.revoked = self._revoked
         self._server.stock(self._shelves, self.limits)
-        self._server.secure(self.context, self._me.cluster, ("agent",))
+        self._server.secure(self._context, self._me.cluster, ("agent",))
         threading.Thread(target=self._server.serve_forever, name="exchange", daemon=True).start()
 
     @property

@@ -19,6 +19,7 @@ from controller.participant import ControllerParticipant
 from controller.switches.tenure import Tenure, TenureError
 from rdmp import daemon
 from rdmp.certificates import tell_ready
+from rdmp.contexts import Reloading
 from rdmp.tuning import collect_rarely
 
 _log = logging.getLogger("odyssey-controller")
@@ -51,7 +52,7 @@ async def _serve(config: Config, member: daemon.Member) -> None:
         wait_seconds=config.switch_wait_seconds,
         lldp_seconds=config.lldp_seconds,
     )
-    for_switches = switch_context(member.files, config.switch_tls)
+    for_switches = Reloading(member.files, lambda files: switch_context(files, config.switch_tls))
     switches = participant.switches
     terminator = Terminator(identity.cluster, for_switches, switches.connected, switches.admission.refuse)
 
@@ -69,7 +70,7 @@ async def _serve(config: Config, member: daemon.Member) -> None:
         finally:
             await terminator.stop()
 
-    await member.serve(participant, listen(), [for_switches], measured)
+    await member.serve(participant, listen(), measured)
 
 
 if __name__ == "__main__":

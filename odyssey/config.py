@@ -13,6 +13,8 @@ from rdmp.settings import KnownAddress, Rule, Settings
 
 _Wait = Annotated[float, Rule("a number from 0.5 to 3600", (int, float), lambda value: 0.5 <= value <= 3600, float)]
 
+Life = Annotated[float, Rule("from 30 to 315360000 seconds", (int, float), lambda life: 30 <= life <= 315360000, float)]
+
 
 @dataclass(frozen=True, slots=True)
 class OrchestratorLimits:
@@ -92,6 +94,8 @@ class Config(Settings):
     cluster: str
     ca_dir: Path | None = None
     """Holds the CA with its key; without it this orchestrator cannot enrol."""
+    certificate_life: Life = 90 * 86400.0
+    """Seconds that a certificate lasts which this orchestrator signs."""
     unix_socket: Path | None = None
     tls_listen: KnownAddress | None = None
     enrol_listen: KnownAddress | None = None

@@ -161,8 +161,8 @@ async def _equip(process: Process, stack: contextlib.AsyncExitStack) -> None:
     await process.revocations.load()
     spawn(stack, process.revocations.follow)
     metrics = serving(config, process.figures, process.posts, process.revocations)
-    process.contexts.extend(await stack.enter_async_context(metrics))
-    spawn(stack, OwnCertificate(pki_files(config.pki_dir), process.contexts).watch)
+    await stack.enter_async_context(metrics)
+    spawn(stack, OwnCertificate(pki_files(config.pki_dir)).watch)
 
 
 if __name__ == "__main__":

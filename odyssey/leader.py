@@ -24,7 +24,9 @@ from odyssey.api.images import Images as ImageQueries
 from odyssey.api.inside import Inside
 from odyssey.api.orchestrators import Orchestrators
 from odyssey.api.queries import Queries
+from odyssey.api.renewals import Renewals
 from odyssey.api.roles import AccessRole, roles_from_documents
+from odyssey.api.rotation import Rotation
 from odyssey.api.runs import Runs
 from odyssey.api.scaling import Scaling
 from odyssey.api.scaling_events import ScalingEvents
@@ -47,8 +49,8 @@ from odyssey.orchestrator.restoration import Restoration
 from odyssey.orchestrator.scaler import Scaler
 from odyssey.orchestrator.steps import StepRunner
 from odyssey.process import Process, Work, spawn
-from odyssey.security.ca import CertificateAuthority
 from odyssey.security.enrol import EnrolServer, enrol_context
+from odyssey.security.renewal import Issuer
 from odyssey.security.sessions import Sessions
 from odyssey.security.tokens import JoinTokens
 from odyssey.state.backup import require_whole
@@ -58,6 +60,7 @@ from odyssey.state.migrations import migrate
 from odyssey.state.retention import Retention
 from odyssey.state.tokens import TokenStore
 from odyssey.state.view import StateView
+from rdmp.contexts import Reloading
 from rdmp.enrolment import pki_files
 from rdmp.hub import Hub
 from rdmp.settings import ConfigError
@@ -87,6 +90,7 @@ class Leader:
         self.revocations = process.revocations
         self.sessions = Sessions(store)
         self.audit = Audit(config, store, process.witness)
+        self.issuer = Issuer(config, store, self.revocations)
 
     async def start(self, stack: contextlib.AsyncExitStack, standby: contextlib.AsyncExitStack) -> None:
         """Take up what the leader before left, then end the `standby` and serve until `stack` is closed."""
@@ -101,10 +105,12 @@ class Leader:
         self._wire_standbys()
         self._wire_security()
         self._wire_restoring()
+        self._wire_renewal()
         self.api.open(self.parts, forwarding(self.questions), self.inside)
         _log.info("leading %s under epoch %d, state at index %d", self.config.cluster, self.epoch, self.view.index)
         await self.leadership.load()
         await self.restoration.start()
+        await self.rotation.follow()
         await standby.aclose()
         await self._serve(stack)
         spawn(stack, *self.works)
@@ -118,6 +124,7 @@ class Leader:
         require_whole(self.store)
         await migrate(self.store, self.process.backups, self.config.name)
         await self.decisions.load()
+        await self.issuer.open()
         await self.revocations.load()
         await self.sessions.load()
         for call_id in await self.calls.interrupt():
@@ -190,10 +197,8 @@ class Leader:
 
     def _wire_security(self) -> None:
         config = self.config
-        authority = self.authority = CertificateAuthority.load(config.ca_dir) if config.ca_dir else None
-        self.tokens = None if authority is None else JoinTokens(
-            TokenStore(self.store), config.cluster, authority.fingerprint, revoked=self.revocations
-        )
+        tokens = JoinTokens(TokenStore(self.store), config.cluster, self.issuer.pin, revoked=self.revocations)
+        self.tokens = tokens if config.ca_dir else None
         self.parts.append(Joining(self.tokens, self.orchestrators.enrolment))
 
     def _wire_restoring(self) -> None:
@@ -207,6 +212,15 @@ class Leader:
         self.process.metrics.append(restoration.figures)
         self.alarms.sources += [restoration.alarms, self.latecomers.alarms, self.process.backups.alarms]
 
+    def _wire_renewal(self) -> None:
+        hub, store, issuer = self.hub, self.store, self.issuer
+        renewals = self.renewals = Renewals(issuer, self.revocations, hub, store, self.halt)
+        rotation = self.rotation = Rotation(issuer, renewals, hub, store, self.view, self.questions, self.halt)
+        hub.gate.checks.append(renewals.admit)
+        self.parts += [renewals, rotation]
+        self.alarms.sources += [renewals.alarms, rotation.alarms]
+        self.works.append(rotation.run)
+
     async def _recover(self) -> None:
         await self.latecomers.load()
         await self.hub.recover()
@@ -218,14 +232,11 @@ class Leader:
         self.process.metrics.append(self.orchestrators.figures)  # in place of those of the standby
         await hub.serve_unix(config.socket)
         if config.tls_listen is not None:
-            context = pki_files(config.pki_dir).server_context()
-            self.process.contexts.append(context)
-            await hub.serve_tls(*config.tls_listen, context)
-        if self.authority and self.tokens and config.enrol_listen:
-            context = enrol_context(config.pki_dir / "cert.pem", config.pki_dir / "key.pem")
-            self.process.contexts.append(context)
+            await hub.serve_tls(*config.tls_listen, Reloading(pki_files(config.pki_dir)))
+        if self.tokens and config.enrol_listen:
+            context = Reloading(pki_files(config.pki_dir), lambda files: enrol_context(files.cert, files.key))
             report = functools.partial(hub.publish, "peer.joined")
-            enrolment = EnrolServer(self.authority, self.tokens, context, report=report)
+            enrolment = EnrolServer(self.issuer, self.tokens, context, report=report, renew=self.renewals.late)
             enrolment.check = self.halt.check_store
             enrolment.refused = functools.partial(self.audit.recorder.refused, STRANGER)
             await enrolment.serve(*config.enrol_listen)

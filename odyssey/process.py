@@ -7,7 +7,6 @@ import asyncio
 import contextlib
 import functools
 import itertools
-import ssl
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass, field
 from typing import Any
@@ -41,8 +40,6 @@ class Process:
     metrics: list[Ask] = field(default_factory=list)
     posts: dict[str, Post] = field(default_factory=dict)
     """Webhooks at the metrics port, by path."""
-    contexts: list[ssl.SSLContext] = field(default_factory=list)
-    """Those that show our certificate."""
 
     @functools.cached_property
     def witness(self) -> Witness:

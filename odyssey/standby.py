@@ -20,6 +20,7 @@ from odyssey.api.standing import away_alarm, figures, own_status, row
 from odyssey.holder import enrol_address
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.process import Process, spawn
+from odyssey.security.renewal import Issuer
 from odyssey.state.audit import account
 from odyssey.state.store import Holder, Outage, Standing, StoreError, StoreUnusableError
 from rdmp.client import Client
@@ -57,6 +58,7 @@ class Standby(RpcHandler):
         self._heard: Answer = {}
         self._ahead = 0  # seconds by which our clock is ahead of the leader's
         self._unreached = ""
+        self._client = Client()  # the newest connection to a leader
 
     async def serve(self, stack: contextlib.AsyncExitStack) -> None:
         """Answer at the socket and tell metrics until `stack` is closed. Raises OSError."""
@@ -88,7 +90,8 @@ class Standby(RpcHandler):
         """Stand by until this orchestrator leads; returns its epoch. Raises StoreError."""
         self._followed = self._store.standing.leader
         async with contextlib.AsyncExitStack() as stack:
-            spawn(stack, self._attend)
+            issuer = Issuer(self._process.config, self._store, self._process.revocations)
+            spawn(stack, self._attend, lambda: issuer.stand_by(self._call))
             return await self._store.follow(self._process.holder)
 
     async def record(self, epoch: int) -> None:
@@ -126,6 +129,7 @@ class Standby(RpcHandler):
             try:
                 async with Client(config.rdmp) as client:
                     await client.connect(servers(leader.address), pki_files(config.pki_dir))
+                    self._client = client
                     while True:
                         await self._report(client)
                         self._unreached, pause = "", LOOK_SECONDS
@@ -137,6 +141,9 @@ class Standby(RpcHandler):
                     _log.warning("the leader %s cannot be reached: %s", leader.name, error)
             await asyncio.sleep(pause)
             pause = min(2 * pause, REPORT_SECONDS)
+
+    async def _call(self, method: str, params: Params, timeout: float) -> Answer:
+        return await self._client.call(method, params, timeout=timeout)
 
     async def _report(self, client: Client) -> None:
         me, standing, sent = self._process.holder, self._standing(), time.time()

@@ -1,20 +1,19 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""A program and its own certificate: told before it ends, used at once when it was renewed."""
+"""A program and its own certificate: told before it ends."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import math
-import ssl
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 from rdmp.process import notify
 from rdmp.tls import DAY, Certificate, IdentityError, TlsFiles
 
 LOOK_SECONDS = 60.0
-"""How often a program looks whether its certificate was renewed."""
+"""How often a program looks at its certificate."""
 
 _log = logging.getLogger(__name__)
 
@@ -31,22 +30,11 @@ def tell_ready(log: logging.Logger, what: str, tls: TlsFiles) -> None:
 
 
 class OwnCertificate:
-    """Looks after the certificate of this program."""
+    """Warns of the end of this program's certificate."""
 
-    def __init__(
-        self,
-        tls: TlsFiles,
-        contexts: Sequence[ssl.SSLContext] = (),
-        renewed: Callable[[], None] = lambda: None,
-        clock: Callable[[], float] = time.time,
-    ) -> None:
-        """``contexts`` are those of servers, which show a renewed certificate; then ``renewed`` is called.
-
-        ``clock`` gives seconds since 1970.
-        """
+    def __init__(self, tls: TlsFiles, clock: Callable[[], float] = time.time) -> None:
+        """``clock`` gives seconds since 1970."""
         self._tls = tls
-        self._contexts = contexts
-        self._renewed = renewed
         self._clock = clock
         self._known: Certificate | None = None
         self._told = -math.inf
@@ -61,17 +49,10 @@ class OwnCertificate:
         """Warn once a day when it ends soon, and at once when it is another one."""
         try:
             found = self._tls.certificate()
-            if self._known is not None and found != self._known:
-                for context in self._contexts:
-                    context.load_cert_chain(self._tls.cert, self._tls.key)
-        except (OSError, IdentityError):  # that of TLS is an OSError too
-            return  # it is being replaced: the next look finds it whole
-        before, self._known = self._known, found
-        if before != found:
-            self._told = -math.inf
-            if before is not None:
-                _log.info("the certificate of %s was renewed", found.identity)
-                self._renewed()
+        except (OSError, IdentityError):
+            return  # whoever uses it says what is wrong
+        if found != self._known:
+            self._known, self._told = found, -math.inf
         now = self._clock()
         if now - self._told >= DAY and (text := found.warning(now)) is not None:
             self._told = now

@@ -7,7 +7,7 @@ import argparse
 import asyncio
 import contextlib
 import sys
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -18,8 +18,6 @@ from rdmp.settings import ConfigError, MemberSettings, Settings, load
 from rdmp.tls import IdentityError
 
 if TYPE_CHECKING:
-    import ssl
-
     from rdmp.metrics_server import Ask
     from rdmp.participant import Participant
     from rdmp.runner import ParticipantRunner
@@ -88,32 +86,32 @@ class Member:
         self._runner.publish(topic, data)
 
     async def serve(
-        self, participant: Participant, work: Coroutine[Any, Any, None], contexts: Sequence[ssl.SSLContext] = (),
-        metrics: Ask | None = None,
-    ) -> None:  # fmt: skip
+        self, participant: Participant, work: Coroutine[Any, Any, None], metrics: Ask | None = None
+    ) -> None:
         """Run until a signal comes, or until the participant or ``work`` ends; raises what ended it early.
 
-        ``work`` is cancelled before the participant ends.  ``contexts`` are those of servers with our certificate.
+        ``work`` is cancelled before the participant ends.
         ``metrics`` gives what Prometheus is told besides that of every daemon; it may be asked before ``restore``.
         """
         from rdmp.metrics_server import serving  # commands such as `join` start without
 
-        async with serving(self._config, metrics, revoked=self.revoked) as more:
-            await self._take_part(participant, work, [*contexts, *more])
+        async with serving(self._config, metrics, revoked=self.revoked):
+            await self._take_part(participant, work)
 
-    async def _take_part(
-        self, participant: Participant, work: Coroutine[Any, Any, None], contexts: Sequence[ssl.SSLContext]
-    ) -> None:
+    async def _take_part(self, participant: Participant, work: Coroutine[Any, Any, None]) -> None:
+        from rdmp.renewal import Renewer, enrolment_ports
         from rdmp.runner import ParticipantRunner  # odysseyd is no participant, and starts without
 
         config = self._config
         journal = config.state_dir / "journal.sqlite"
         runner = self._runner = ParticipantRunner(
-            participant, journal, self.identity, config.orchestrators, self.files, config.rdmp, contexts=contexts
+            participant, journal, self.identity, config.orchestrators, self.files, config.rdmp
         )
         runner.revoked = self.revoked
         running = asyncio.create_task(runner.run(), name="runner")
         others = [asyncio.create_task(self._stop.wait(), name="stop"), asyncio.create_task(work, name="work")]
+        renewer = Renewer(config.pki_dir, runner.call, config.enrolment or enrolment_ports(config.orchestrators))
+        others.append(asyncio.create_task(renewer.run(), name="renewal"))
         done, _ = await asyncio.wait([running, *others], return_when=asyncio.FIRST_COMPLETED)
         notify("STOPPING=1")
         for task in others:

@@ -122,8 +122,7 @@ class Dialler(SessionOwner):
     def _client_context(self) -> ssl.SSLContext:
         """Return the context of our files, read again when one of them was renewed."""
         assert self._tls is not None
-        files = [path.stat() for path in (self._tls.cert, self._tls.key, self._tls.ca)]
-        stamp = tuple((file.st_ino, file.st_mtime_ns, file.st_size, file.st_mode) for file in files)
+        stamp = self._tls.stamp()
         if self._context is None or stamp != self._stamp:
             self._context, self._stamp = self._tls.client_context(), stamp
         return self._context

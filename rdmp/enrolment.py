@@ -9,8 +9,6 @@ sends a request for a certificate (`enrol.sign`). Messages are JSN1 frames with 
 from __future__ import annotations
 
 import asyncio
-import hashlib
-import hmac
 import re
 import ssl
 from collections.abc import Mapping, Sequence
@@ -18,13 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import NameOID
-
+from rdmp import keys
 from rdmp.endpoints import Endpoint, several
-from rdmp.files import PRIVATE_FILE, PUBLIC_FILE, make_private_directory, write_together
 from rdmp.finding import find
 from rdmp.frames import Decoder, FrameError, encode
 from rdmp.rpc import PeerAbsent
@@ -33,9 +26,6 @@ from rdmp.tls import NO_CHECK_TIME, Identity, IdentityError, TlsFiles, how_to_ge
 TOKEN_VARIABLE = "ODYSSEY_TOKEN"
 """Environment variable with the token."""
 SYSTEM_FOLDER = Path("/etc/odyssey/pki")
-CERTIFICATE_FILE = "cert.pem"
-KEY_FILE = "key.pem"
-CA_FILE = "ca.pem"
 MAX_MESSAGE_BYTES = 64 * 1024
 CONNECT_TIMEOUT = 10.0  # seconds for TCP and TLS
 ANSWER_TIMEOUT = 20.0  # seconds for one answer
@@ -58,7 +48,7 @@ class Enrolled:
 
 def pki_files(folder: Path) -> TlsFiles:
     """Return the files of a peer's folder: `cert.pem`, `key.pem`, `ca.pem`."""
-    return TlsFiles(folder / CERTIFICATE_FILE, folder / KEY_FILE, folder / CA_FILE)
+    return TlsFiles(folder / keys.CERTIFICATE_FILE, folder / keys.KEY_FILE, folder / keys.CA_FILE)
 
 
 def own_identity(folder: Path, role: str) -> Identity:
@@ -99,23 +89,22 @@ async def enrol(endpoint: Endpoint | Sequence[Endpoint], token: str, role: str, 
     if match is None:
         raise EnrolmentError("this is no join token; one looks like ODY1-<64 hex digits>-<32 letters and digits>")
     endpoint, ca = await _leader(several(endpoint), match[1])
-    key = ec.generate_private_key(ec.SECP256R1())
-    params = {"token": token.strip(), "role": role, "name": name, "csr": _request(key, name)}
-    answer = await _ask(endpoint, _trusting(ca), "enrol.sign", params)
-    certificate, cluster = _field(answer, "certificate"), _field(answer, "cluster")
-    identity = Identity(cluster, role, name)
-    _check_certificate(certificate, key, ca, identity)
-    make_private_directory(folder)
-    private = key.private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )
-    written = {
-        KEY_FILE: (private, PRIVATE_FILE),
-        CERTIFICATE_FILE: (certificate.encode(), PUBLIC_FILE),
-        CA_FILE: (ca.encode(), PUBLIC_FILE),
-    }
-    await asyncio.to_thread(write_together, folder, written)
+    key = keys.new_key()
+    params = {"token": token.strip(), "role": role, "name": name, "csr": keys.request(key)}
+    answer = await ask_trusted(endpoint, ca, "enrol.sign", params)
+    identity = Identity(_field(answer, "cluster"), role, name)
+    try:
+        await asyncio.to_thread(
+            keys.install, folder, identity, key, _field(answer, "certificate"), _field(answer, "ca")
+        )
+    except IdentityError as error:
+        raise EnrolmentError(f"what came from {endpoint} cannot be used: {error}") from error
     return Enrolled(identity, pki_files(folder))
+
+
+async def ask_trusted(endpoint: Endpoint, bundle: str, method: str, params: _Json) -> _Json:
+    """Make one call at the enrolment port of an orchestrator that a CA of `bundle` knows. Raises EnrolmentError."""
+    return await _ask(endpoint, _trusting(bundle), method, params)
 
 
 def _check_folder(folder: Path, role: str) -> None:
@@ -154,15 +143,15 @@ async def _pinned_ca(endpoint: Endpoint, fingerprint: str) -> str:
     anybody.verify_mode = ssl.CERT_NONE
     ca = _field(await _ask(endpoint, anybody, "enrol.ca", {}), "ca")
     try:
-        der = x509.load_pem_x509_certificate(ca.encode()).public_bytes(serialization.Encoding.DER)
+        shown = keys.authorities(ca)
     except ValueError as error:
         raise EnrolmentError(f"{endpoint}: what it calls its CA is no certificate: {error}") from error
-    if not hmac.compare_digest(hashlib.sha256(der).hexdigest(), fingerprint):
+    if fingerprint not in shown:
         raise EnrolmentError(
-            f"{endpoint} shows another CA than the one in the token: either the token is of another cluster, or"
-            " somebody stands between here and the orchestrator; nothing was sent"
+            f"{endpoint} shows another CA than the one in the token: the token is of another cluster or older than a"
+            " rotation of the CA, or somebody stands between here and the orchestrator; nothing was sent"
         )
-    return ca
+    return keys.pem(shown[fingerprint])  # and no other that came with it
 
 
 def _trusting(ca: str) -> ssl.SSLContext:
@@ -235,25 +224,3 @@ def _field(answer: Mapping[str, Any], name: str) -> str:
     if not isinstance(value, str) or not value:
         raise EnrolmentError(f"the orchestrator's answer has no {name}; is it of another version?")
     return value
-
-
-def _request(key: ec.EllipticCurvePrivateKey, name: str) -> str:
-    """Return a certificate request (PKCS#10, RFC 2986), which proves that we have the key."""
-    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-    request = x509.CertificateSigningRequestBuilder().subject_name(subject).sign(key, hashes.SHA256())
-    return request.public_bytes(serialization.Encoding.PEM).decode()
-
-
-def _check_certificate(pem: str, key: ec.EllipticCurvePrivateKey, ca: str, expected: Identity) -> None:
-    """See that what came is for our key, from the pinned CA, and names us."""
-    try:
-        certificate = x509.load_pem_x509_certificate(pem.encode())
-        certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(ca.encode()))
-        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except Exception as error:  # cryptography raises several kinds; each means the same here
-        raise EnrolmentError(f"the certificate that came cannot be used: {error}") from error
-    if certificate.public_key() != key.public_key():
-        raise EnrolmentError("the certificate that came is for another key")
-    uris = [str(uri) for uri in names.get_values_for_type(x509.UniformResourceIdentifier)]
-    if uris != [str(expected)]:
-        raise EnrolmentError(f"the certificate that came names {uris}, expected {expected}")

@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import secrets
+import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import BinaryIO
@@ -13,6 +15,8 @@ from typing import BinaryIO
 PRIVATE_FILE = 0o600
 PUBLIC_FILE = 0o644
 PRIVATE_DIRECTORY = 0o700
+_CURRENT = ".current"
+_SET = ".set-"
 
 
 def make_private_directory(directory: Path) -> None:
@@ -40,6 +44,57 @@ def write_together(directory: Path, files: Mapping[str, tuple[bytes, int]]) -> N
             draft.unlink(missing_ok=True)
         raise
     sync_directory(directory)
+
+
+def replace_as_one(directory: Path, files: Mapping[str, tuple[bytes, int]]) -> None:
+    """As `write_together`, but whenever the process is killed, all of `files` are old or all are new.
+
+    Several renames cannot promise that. So each name becomes a link into `.current`, itself a link to a folder with
+    one set of files, and a single rename replaces them all. Raises OSError, also while another process does the same.
+    """
+    lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise OSError(f"another process is replacing the files in {directory}; try again") from None
+        paths = [directory / name for name in files]
+        if not all(path.is_symlink() and path.readlink() == Path(_CURRENT, path.name) for path in paths):
+            # First the old contents go behind links, which no reader can tell.
+            old = {path.name: (path.read_bytes(), files[path.name][1]) for path in paths if path.exists()}
+            _make_current(directory, old)
+            for path in paths:
+                _link(path, Path(_CURRENT, path.name))
+        _make_current(directory, files)
+    finally:
+        os.close(lock)
+
+
+def _make_current(directory: Path, files: Mapping[str, tuple[bytes, int]]) -> None:
+    current, folder = directory / _CURRENT, directory / f"{_SET}{secrets.token_hex(4)}"
+    if current.is_dir() and not current.is_symlink():  # the directory is a copy that followed links
+        shutil.rmtree(current)
+    try:
+        folder.mkdir()
+        folder.chmod(0o755)  # `directory` and the files' own modes say who may read
+        if os.geteuid() == 0:
+            owner = directory.stat()
+            os.chown(folder, owner.st_uid, owner.st_gid, follow_symlinks=False)
+        write_together(folder, files)
+        sync_directory(directory)
+        _link(current, Path(folder.name))
+    finally:
+        for other in directory.glob(f"{_SET}*"):
+            if other.name != current.resolve().name:
+                shutil.rmtree(other, ignore_errors=True)  # the next replacement tries again
+
+
+def _link(path: Path, target: Path) -> None:
+    draft = path.with_name(".link")
+    draft.unlink(missing_ok=True)
+    draft.symlink_to(target)
+    draft.replace(path)
+    sync_directory(path.parent)
 
 
 def _write_draft(path: Path, content: bytes, mode: int, owner: tuple[int, int]) -> None:

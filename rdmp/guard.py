@@ -15,6 +15,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from socketserver import ThreadingMixIn
 from typing import Any, ClassVar
 
+from rdmp.contexts import ServerContext, current
 from rdmp.revocation import Revoked
 from rdmp.rpc import RpcError
 from rdmp.tls import Identity, IdentityError, peer_certificate, peer_identity
@@ -36,7 +37,7 @@ class GuardedServer(ThreadingMixIn, HTTPServer):
 
     def __init__(self, address: tuple[str, int], handler: type[GuardedHandler]) -> None:
         self._slots = threading.BoundedSemaphore(self.most)
-        self._context: ssl.SSLContext | None = None
+        self._context: ServerContext | None = None
         self._cluster = ""
         self._roles: Collection[str] = ()
         self.revoked = Revoked()
@@ -50,7 +51,7 @@ class GuardedServer(ThreadingMixIn, HTTPServer):
         self.server_address = self.socket.getsockname()
         self.server_name, self.server_port = str(self.server_address[0]), int(self.server_address[1])
 
-    def secure(self, context: ssl.SSLContext, cluster: str, roles: Collection[str]) -> None:
+    def secure(self, context: ServerContext, cluster: str, roles: Collection[str]) -> None:
         """Speak TLS from now on, with peers of this cluster that have one of the roles."""
         self._context, self._cluster, self._roles = context, cluster, roles
 
@@ -58,7 +59,7 @@ class GuardedServer(ThreadingMixIn, HTTPServer):
         connection, address = super().get_request()
         connection.settimeout(self.seconds)
         if self._context is not None:
-            connection = self._context.wrap_socket(connection, server_side=True, do_handshake_on_connect=False)
+            connection = current(self._context).wrap_socket(connection, server_side=True, do_handshake_on_connect=False)
         return connection, address
 
     def enter(self) -> bool:

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from rdmp.contexts import ServerContext
 from rdmp.decisionlog import DecisionLog
 from rdmp.events import ORCHESTRATOR, Event, EventBus, EventLog
 from rdmp.fence import Fence
@@ -43,7 +43,7 @@ from rdmp.rpc import PeerAbsent, ProgressSender, RpcError, RpcTimeout
 from rdmp.session import Origin, Session, SessionOwner
 from rdmp.streams import OpenedStream, Stream
 from rdmp.texts import clip
-from rdmp.tls import Caller, Certificate, Identity, IdentityError, peer_certificate
+from rdmp.tls import Caller, Certificate, Identity, IdentityError, host_of, peer_certificate
 from rdmp.transactions import Transactions
 
 __all__ = ["Hub", "PeerAbsent", "PeerInfo", "RpcError", "RpcHandler", "RpcTimeout"]
@@ -121,7 +121,7 @@ class Hub(SessionOwner):
 
     # Serving
 
-    async def serve_tls(self, host: str, port: int, context: ssl.SSLContext) -> int:
+    async def serve_tls(self, host: str, port: int, context: ServerContext) -> int:
         """Listen with TLS (``TlsFiles.server_context``); returns the port.  Raises OSError."""
         return self._listen(await listen_tcp(host, port), "tls", context).port
 
@@ -150,7 +150,7 @@ class Hub(SessionOwner):
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._bus.close()
 
-    def _listen(self, sock: Any, kind: str, context: ssl.SSLContext | None) -> Listener:
+    def _listen(self, sock: Any, kind: str, context: ServerContext | None) -> Listener:
         def session(origin: Origin) -> Session:
             return Session(self, self.limits, origin)
 
@@ -305,6 +305,13 @@ class Hub(SessionOwner):
         return self.fence.refused()
 
     # Sessions
+
+    def renewed(self, caller: Caller, certificate: Certificate) -> None:
+        """Let the connections from the caller's host with its certificate go on under a new one, whose key it holds."""
+        old = caller.certificate, host_of(caller.address)
+        for peer in self._sessions.values():
+            if peer.identity is not None and (peer.identity.certificate, host_of(peer.identity.address)) == old:
+                peer.identity = replace(peer.identity, certificate=certificate)
 
     def review(self) -> int:
         """Ask the gate about every connection now, and end those that it refuses; returns how many."""

@@ -20,6 +20,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from pathlib import Path
 
+from rdmp.contexts import ServerContext, current
 from rdmp.limits import Limits
 from rdmp.session import Origin, Session
 from rdmp.tuning import small_buffers
@@ -45,7 +46,7 @@ class Listener:
         kind: str,
         factory: SessionFactory,
         limits: Limits,
-        context: ssl.SSLContext | None,
+        context: ServerContext | None,
         refused: Refused,
     ) -> None:
         self._socket = sock
@@ -153,8 +154,9 @@ class Listener:
         try:
             origin = self._origin(sock)
             session = self._factory(origin)
+            context = None if self._context is None else current(self._context)
             await self._loop.connect_accepted_socket(
-                lambda: session, sock, ssl=self._context, **(tls_limits if self._context else {})
+                lambda: session, sock, ssl=context, **(tls_limits if context else {})
             )
             if not session.closing:
                 self._open.add(session)

@@ -14,7 +14,6 @@ import itertools
 import json
 import logging
 import resource
-import ssl
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
@@ -27,6 +26,7 @@ from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, Metric, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
+from rdmp.contexts import Reloading, ServerContext
 from rdmp.enrolment import pki_files
 from rdmp.frames import FrameError, parse
 from rdmp.guard import GuardedHandler, GuardedServer
@@ -57,13 +57,13 @@ class MetricsError(ConfigError):
 @contextlib.asynccontextmanager
 async def serving(
     config: Settings, ask: Ask | None = None, posts: Mapping[str, Post] | None = None, revoked: Revoked | None = None
-) -> AsyncIterator[list[ssl.SSLContext]]:
+) -> AsyncIterator[None]:
     """Serve what every daemon tells of itself, and what ``ask`` gives, if the settings have ``metrics_listen``.
 
-    Yields the contexts that show our certificate.  Raises MetricsError, IdentityError, OSError.
+    Raises MetricsError, IdentityError, OSError.
     """
     if config.metrics_listen is None:
-        yield []
+        yield
         return
     files, started = pki_files(config.pki_dir), time.time()
 
@@ -78,12 +78,12 @@ async def serving(
     async def everything() -> Iterable[Metric]:
         return itertools.chain(own(), await ask() if ask is not None else ())
 
-    context = files.server_context()
+    context = Reloading(files)
     server = MetricsServer(everything, files.identity().cluster, context, posts)
     port = server.start(*config.metrics_listen, revoked)
     _log.info("metrics on %s:%d", config.metrics_listen[0], port)
     try:
-        yield [context]
+        yield
     finally:
         await server.stop()
 
@@ -102,7 +102,7 @@ class MetricsServer(Collector):
     _loop: asyncio.AbstractEventLoop
 
     def __init__(
-        self, ask: Ask, cluster: str, context: ssl.SSLContext, posts: Mapping[str, Post] | None = None
+        self, ask: Ask, cluster: str, context: ServerContext, posts: Mapping[str, Post] | None = None
     ) -> None:
         """``ask`` gives the metrics of the moment; what it returns is gone through in the thread of a request.
 

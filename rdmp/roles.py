@@ -15,22 +15,24 @@ class Role:
     Whoever ``joins`` gets its certificate by a token; the others get theirs where the CA is.  Whoever ``participates``
     takes part in transactions.  ``named`` tells who is called after the role, ``one`` of them (``netconf``) or ``many``
     (``controller``, ``controller-2``): nobody else may be called so.  With ``any`` they have names of their own.
+    A daemon ``renews`` its certificate ``itself``, others by a ``command``.
     """
 
     joins: bool = True
     participates: bool = False
     named: Literal["any", "one", "many"] = "any"
+    renews: Literal["itself", "command", "never"] = "never"
 
 
 ROLES: Mapping[str, Role] = {
-    "orchestrator": Role(joins=False),
-    "agent": Role(participates=True),  # named after its host
-    "controller": Role(participates=True, named="many"),
-    "netconf": Role(participates=True, named="one"),
-    "operator": Role(),
+    "orchestrator": Role(joins=False, renews="itself"),
+    "agent": Role(participates=True, renews="itself"),  # named after its host
+    "controller": Role(participates=True, named="many", renews="itself"),
+    "netconf": Role(participates=True, named="one", renews="itself"),
+    "operator": Role(renews="command"),
     "user": Role(joins=False),  # a person who has signed in: counts only with a session
-    "publisher": Role(),
-    "monitor": Role(joins=False),  # reads metrics, and nothing else
+    "publisher": Role(renews="command"),
+    "monitor": Role(joins=False, renews="command"),  # reads metrics, and nothing else
     "switch": Role(joins=False),
 }
 JOINING_ROLES = tuple(name for name, role in ROLES.items() if role.joins)

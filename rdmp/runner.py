@@ -67,9 +67,7 @@ class ParticipantRunner:
         endpoints: Sequence[Endpoint],
         tls: TlsFiles | None,
         limits: Limits | None = None,
-        contexts: Sequence[ssl.SSLContext] = (),
     ) -> None:
-        """``contexts`` are those of servers with the same certificate: when it is renewed they show the new one."""
         self.identity = identity
         self.limits = limits or Limits()
         self.revoked = Revoked()
@@ -92,7 +90,7 @@ class ParticipantRunner:
         self._changed = asyncio.Event()
         self._stopping = asyncio.Event()
         self._main: asyncio.Task[Any] | None = None
-        self._certificate = OwnCertificate(tls, contexts, self._renewed) if tls is not None else None
+        self._certificate = OwnCertificate(tls) if tls is not None else None
 
     async def run(self) -> None:
         """Restore the participant, connect, and serve until ``stop``.  Raises JournalError."""
@@ -144,12 +142,13 @@ class ParticipantRunner:
             self._changed.clear()
             await self._changed.wait()
 
-    # Connections
+    async def call(self, method: str, params: Json, timeout: float) -> Json:
+        """Call the leading orchestrator; ``timeout`` in seconds.  Raises PeerAbsent, RpcTimeout or RpcError."""
+        if (leader := self._leader()) is None:
+            raise PeerAbsent("peer_absent", "no orchestrator is connected")
+        return await leader.call(method, params, timeout, None)
 
-    def _renewed(self) -> None:
-        """Connect again, so that everybody sees the new certificate."""
-        for session in self._sessions.values():
-            session.close("the certificate was renewed")
+    # Connections
 
     def epoch(self) -> int:
         """Return the highest epoch that is known."""

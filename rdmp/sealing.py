@@ -10,14 +10,16 @@ can seal; who did is not proved.
 from __future__ import annotations
 
 import base64
+import contextlib
 import time
 from pathlib import Path
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, InvalidTag
-from cryptography.hazmat.primitives import hpke, serialization
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives import hpke
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from rdmp.keys import PREVIOUS_KEY_FILE, issuer, read_key
 from rdmp.tls import Certificate, Identity, IdentityError, TlsFiles
 
 _SUITE = hpke.Suite(hpke.KEM.P256, hpke.KDF.HKDF_SHA256, hpke.AEAD.AES_256_GCM)
@@ -40,13 +42,13 @@ def seal(value: bytes, what: str, owner: Identity, certificate: str, ca: Path) -
 def unseal(sealed: str, what: str, files: TlsFiles) -> bytes:
     """Open what was sealed for the owner of ``files``; raises SealError, OSError, IdentityError."""
     owner = files.identity()
-    key = serialization.load_pem_private_key(files.key.read_bytes(), password=None)
-    if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise IdentityError(f"{files.key} holds no elliptic curve key, so nothing can be sealed for {owner}")
-    try:
-        return _SUITE.decrypt(base64.b64decode(sealed, validate=True), key, _info(what, owner))
-    except (InvalidTag, ValueError) as error:
-        raise SealError(f"this was not sealed for {owner} as {what}, or its certificate was renewed since") from error
+    previous = files.key.with_name(PREVIOUS_KEY_FILE)  # the certificate may have been renewed while it was on its way
+    for path in (files.key, previous):
+        if path == files.key or path.exists():
+            key = read_key(path)
+            with contextlib.suppress(InvalidTag, ValueError):
+                return _SUITE.decrypt(base64.b64decode(sealed, validate=True), key, _info(what, owner))
+    raise SealError(f"this was not sealed for {owner} as {what}, or its certificate was renewed twice since")
 
 
 def _info(what: str, owner: Identity) -> bytes:
@@ -56,11 +58,11 @@ def _info(what: str, owner: Identity) -> bytes:
 def _trusted_key(owner: Identity, certificate: str, ca: Path) -> ec.EllipticCurvePublicKey:
     try:
         found = x509.load_pem_x509_certificate(certificate.encode())
-        authorities = x509.load_pem_x509_certificates(ca.read_bytes())
+        signer = issuer(found, ca.read_text(encoding="utf-8"))
         key = found.public_key()
     except ValueError as error:
         raise IdentityError(f"the certificate that is said to be of {owner} cannot be read: {error}") from error
-    if not any(_signed(found, authority) for authority in authorities):
+    if signer is None:
         raise IdentityError(f"the certificate that is said to be of {owner} was not signed by the CA in {ca}")
     read = Certificate.read(found)
     if read.identity != owner:
@@ -70,11 +72,3 @@ def _trusted_key(owner: Identity, certificate: str, ca: Path) -> ec.EllipticCurv
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise IdentityError(f"the certificate of {owner} has no P-256 key, so nothing can be sealed for it")
     return key
-
-
-def _signed(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    try:
-        certificate.verify_directly_issued_by(authority)
-    except (InvalidSignature, ValueError, TypeError):
-        return False
-    return True

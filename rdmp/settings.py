@@ -90,6 +90,8 @@ class MemberSettings(Settings):
     """What a participant's daemon is told.  Its name and cluster stand in its certificate."""
 
     orchestrators: tuple[Endpoint, ...]
+    enrolment: tuple[Endpoint, ...] = ()
+    """Where a certificate that has ended is renewed; without it, the port after that of each orchestrator."""
 
 
 S = TypeVar("S", bound=Settings)

@@ -25,6 +25,10 @@ if TYPE_CHECKING:  # odysseyctl needs names of this module for each command, and
 DAY = 86400.0
 WARN_DAYS = (3, 14, 30)
 """So many days before a certificate ends it is told, each time more urgently."""
+OVERDUE = 0.8
+"""Of its life: a daemon has renewed its certificate by then, so nothing is told before."""
+BACKDATED = 3600.0
+"""Seconds by which a certificate begins before it was made, for clocks that lag."""
 NO_CHECK_TIME = 0x200000
 """X509_V_FLAG_NO_CHECK_TIME (openssl/x509_vfy.h), which Python does not name."""
 _URI = re.compile(r"odyssey://([A-Za-z0-9][A-Za-z0-9._-]*)/([a-z]+)/([A-Za-z0-9][A-Za-z0-9._:@-]*)")
@@ -66,7 +70,7 @@ class Certificate:
     """Whose a certificate is, and from when until when it is good, in seconds since 1970.
 
     ``serial`` is in lower-case hexadecimal digits. ``series`` is the dnQualifier of its subject, by which revoked
-    certificates are told from later ones of the same owner.
+    certificates are told from later ones of the same owner. ``issuer`` is the common name of its CA.
     """
 
     identity: Identity
@@ -75,6 +79,7 @@ class Certificate:
     serial: str = ""
     series: str = ""
     der: bytes = field(default=b"", compare=False, repr=False)
+    issuer: str = ""
 
     @classmethod
     def read(cls, certificate: x509.Certificate) -> Certificate:
@@ -90,7 +95,26 @@ class Certificate:
         times = certificate.not_valid_before_utc, certificate.not_valid_after_utc
         series = "".join(str(one.value) for one in certificate.subject if one.oid == x509.NameOID.DN_QUALIFIER)
         serial, der = f"{certificate.serial_number:x}", certificate.public_bytes(Encoding.DER)
-        return cls(identity, times[0].timestamp(), times[1].timestamp(), serial, series, der)
+        issuer = common_name(certificate.issuer)
+        return cls(identity, times[0].timestamp(), times[1].timestamp(), serial, series, der, issuer)
+
+    @property
+    def issued(self) -> float:
+        """When it was made, by the clock of its maker."""
+        return self.begins + BACKDATED
+
+    @property
+    def _renews(self) -> str:
+        return ROLES[self.identity.role].renews if self.identity.role in ROLES else "never"
+
+    @property
+    def _remedy(self) -> str:
+        """What to do about its end."""
+        first = {
+            "itself": "it should renew itself, and its log says why it does not; otherwise ",
+            "command": "`odysseyctl ca renew` renews it; otherwise ",
+        }
+        return first.get(self._renews, "") + self.renewal
 
     @property
     def renewal(self) -> str:
@@ -100,7 +124,7 @@ class Certificate:
     def fault(self, now: float) -> str | None:
         """Return why it is not good now, and what to do; None if it is."""
         if now >= self.ends:
-            return f"the certificate of {self.identity} ended on {_day(self.ends)}; {self.renewal}"
+            return f"the certificate of {self.identity} ended on {_day(self.ends)}; {self._remedy}"
         if now < self.begins:
             return f"the certificate of {self.identity} begins on {_day(self.begins)}; is one of the clocks wrong?"
         return None
@@ -109,6 +133,8 @@ class Certificate:
         """Return the smallest of WARN_DAYS that has come, 0 when it has ended, None while there is time."""
         if now >= self.ends:
             return 0
+        if self._renews == "itself" and now < self.issued + OVERDUE * (self.ends - self.issued):
+            return None
         return next((days for days in WARN_DAYS if now >= self.ends - days * DAY), None)
 
     def warning(self, now: float) -> str | None:
@@ -117,7 +143,7 @@ class Certificate:
             return self.fault(now)
         days = math.ceil((self.ends - now) / DAY)
         left = "within a day" if days == 1 else f"in {days} days"
-        return f"the certificate of {self.identity} ends {left}; {self.renewal}"
+        return f"the certificate of {self.identity} ends {left}; {self._remedy}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,10 +161,20 @@ class Caller(Identity):
         return cls(who.cluster, who.role, who.name, address, certificate)
 
 
+def host_of(address: str) -> str:
+    """Return the address of a caller without its port."""
+    return address.rpartition(":")[0]
+
+
+def common_name(name: x509.Name) -> str:
+    """Return the common name of a subject or an issuer."""
+    return "".join(str(one.value) for one in name if one.rfc4514_attribute_name == "CN")
+
+
 def how_to_get(role: str, name: str = "NAME", folder: str = "DIR") -> str:
     """Return which command gets the certificate of a role."""
     if role == "ca":
-        return "`odysseyctl ca init` makes a new one, and then everybody needs a new certificate"
+        return "`odysseyctl ca init` makes a new one, and `odysseyctl ca rotate --next DIR` changes over to it"
     if role == "user":
         return "sign in again"
     if role in JOINING_ROLES:
@@ -175,6 +211,11 @@ class TlsFiles:
         context.num_tickets = 0  # no peer of ours resumes a session, and tickets are a third of the server's handshake
         return context
 
+    def stamp(self) -> tuple[tuple[int, ...], ...]:
+        """Return what differs once one of the files was changed; raises OSError."""
+        files = [path.stat() for path in (self.cert, self.key, self.ca)]
+        return tuple((file.st_ino, file.st_mtime_ns, file.st_size, file.st_mode) for file in files)
+
     def identity(self) -> Identity:
         """Return the identity in the certificate file; raises IdentityError or OSError."""
         return self.certificate().identity
@@ -206,7 +247,8 @@ def peer_certificate(ssl_object: ssl.SSLObject | ssl.SSLSocket) -> Certificate:
     begins, ends = (ssl.cert_time_to_seconds(found[key]) for key in ("notBefore", "notAfter"))
     series = "".join(value for part in found["subject"] for name, value in part if name == "dnQualifier")
     serial = f"{int(found['serialNumber'], 16):x}"
-    return Certificate(identity, begins, ends, serial, series, ssl_object.getpeercert(binary_form=True) or b"")
+    issuer = "".join(value for part in found["issuer"] for name, value in part if name == "commonName")
+    return Certificate(identity, begins, ends, serial, series, ssl_object.getpeercert(binary_form=True) or b"", issuer)
 
 
 def _one(uris: list[str]) -> Identity:
@@ -216,6 +258,13 @@ def _one(uris: list[str]) -> Identity:
 
 
 def _context(files: TlsFiles, *, server: bool) -> ssl.SSLContext:
+    try:
+        return _read_context(files, server=server)
+    except (IdentityError, FileNotFoundError):  # a renewal may have come between the reading of two files
+        return _read_context(files, server=server)
+
+
+def _read_context(files: TlsFiles, *, server: bool) -> ssl.SSLContext:
     import ssl
 
     cert, key, ca = files.cert, files.key, files.ca

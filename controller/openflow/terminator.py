@@ -19,6 +19,7 @@ from controller.openflow.datapath import READ_BYTES, SOCKET_SECONDS, configure, 
 from controller.openflow.outlet import Outlet
 from controller.openflow.tls import failure
 from controller.switches.channel import ChannelError
+from rdmp.contexts import ServerContext, current
 from rdmp.tls import Identity, IdentityError, peer_certificate
 
 _log = logging.getLogger(__name__)
@@ -34,7 +35,7 @@ Turned = Callable[[str, str, str | None], None]
 class Terminator:
     """Listens for switches."""
 
-    def __init__(self, cluster: str, context: ssl.SSLContext, connected: Connected, refused: Turned) -> None:
+    def __init__(self, cluster: str, context: ServerContext, connected: Connected, refused: Turned) -> None:
         self._cluster = cluster
         self._context = context
         self._connected = connected
@@ -65,7 +66,7 @@ class Terminator:
         host, port = (writer.get_extra_info("peername") or ("somebody who has gone", 0))[:2]
         try:
             # Not by the server itself, which tells nobody why a handshake failed.
-            await writer.start_tls(self._context, ssl_handshake_timeout=HANDSHAKE_SECONDS)
+            await writer.start_tls(current(self._context), ssl_handshake_timeout=HANDSHAKE_SECONDS)
             self._served += 1
             try:
                 await self._serve(f"{host}:{port}", reader, writer)

@@ -422,6 +422,7 @@ class Switches:
                 "foreign": connection.foreign if connection else 0,
                 "drift": connection.drift if connection else 0,
                 "certificateEnds": certificate.ends if certificate is not None else None,
+                "certificateIssuer": certificate.issuer if certificate is not None else None,
                 "lastVerified": verified.isoformat().replace("+00:00", "Z") if verified else None,
             }
         return found

@@ -60,8 +60,9 @@ def trusted_ca(options: ConnectionOptions, environment: Mapping[str, str] = os.e
     lab = socket.parent.parent / "pki/ca"
     folders = [Path(named)] if (named := options.pki or environment.get("ODYSSEYCTL_CA")) else [lab, *_CA_FOLDERS]
     for folder in folders:
-        if (folder / "ca.pem").is_file():
-            return folder / "ca.pem"
+        for name in ("trusted.pem", "ca.pem"):  # the first is beside a CA that took part in a rotation
+            if (folder / name).is_file():
+                return folder / name
     places = ", ".join(str(folder / "ca.pem") for folder in folders)
     raise Failure(f"there is no certificate of the cluster's CA: looked for {places}", Exit.USAGE, advice=_CA_ADVICE)
 

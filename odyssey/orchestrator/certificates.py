@@ -35,7 +35,7 @@ class Certificates:
     def _own(self) -> Iterator[Certificate]:
         try:
             yield self._files.certificate()
-            ca = x509.load_pem_x509_certificate(self._files.ca.read_bytes())
+            ca = x509.load_pem_x509_certificates(self._files.ca.read_bytes())[0]  # during a rotation: the old one
         except (OSError, ValueError, IdentityError):
             return  # without TLS there may be none; `_serve` says what is wrong with those that are needed
         times = ca.not_valid_before_utc.timestamp(), ca.not_valid_after_utc.timestamp()

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime
+import functools
 import hashlib
 import ipaddress
 import re
@@ -28,11 +29,13 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from odyssey.security.hsm import SIGN_SECONDS, HsmError, HsmKey, KeyUri
 from rdmp.files import PRIVATE_FILE, PUBLIC_FILE, make_private_directory, write_together
+from rdmp.keys import authorities, install, key_pem
 from rdmp.roles import ROLES
+from rdmp.tls import BACKDATED, Identity
 
 CA_LIFETIME = datetime.timedelta(days=3652)
 LEAF_LIFETIME = datetime.timedelta(days=90)
-CLOCK_SKEW = datetime.timedelta(hours=1)
+CLOCK_SKEW = datetime.timedelta(seconds=BACKDATED)
 """How far a peer's clock may lag behind the authority's before it finds a new certificate not yet valid."""
 RSA_BITS = 2048  # the most that older switches take, and enough for 90 days
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
@@ -40,6 +43,8 @@ PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 CA_CERTIFICATE_FILE = "ca.pem"
 CA_KEY_FILE = "ca.key"
 CA_URI_FILE = "ca.uri"
+TRUSTED_FILE = "trusted.pem"
+"""The CAs that the cluster trusts; odysseyd keeps it in the folder of each CA from the first rotation on."""
 TURN_SECONDS = SIGN_SECONDS + 1
 """How long a signature of a token may take, with the wait for those before it."""
 _HSM_THREAD = ThreadPoolExecutor(1, "hsm")
@@ -85,6 +90,10 @@ class CertificateAuthority:
         self._certificate = certificate
         self._key = key
         self.cluster = cluster_of(certificate)
+        self.life: datetime.timedelta | None = None
+        """Of what it signs, if not LEAF_LIFETIME."""
+        self.bundle = self.pem.decode()
+        """The CAs that the owners of its certificates have to trust, PEM."""
 
     @classmethod
     def create(cls, directory: Path, cluster: str, key_uri: str | None = None) -> CertificateAuthority:
@@ -105,7 +114,7 @@ class CertificateAuthority:
         with _using_hsm():
             key = ec.generate_private_key(ec.SECP256R1()) if key_uri is None else HsmKey.generate(KeyUri.parse(key_uri))
             authority = cls(_self_signed(key, cluster), key)
-        name, content = (CA_KEY_FILE, _key_pem(key)) if key_uri is None else (CA_URI_FILE, f"{key_uri}\n".encode())
+        name, content = (CA_KEY_FILE, key_pem(key)) if key_uri is None else (CA_URI_FILE, f"{key_uri}\n".encode())
         write_together(directory, {name: (content, PRIVATE_FILE), CA_CERTIFICATE_FILE: (authority.pem, PUBLIC_FILE)})
         return authority
 
@@ -120,7 +129,8 @@ class CertificateAuthority:
             if (directory / CA_URI_FILE).exists():
                 key_file = directory / CA_URI_FILE
             mode = key_file.stat().st_mode & 0o777
-            certificate_pem, key_pem = certificate_file.read_bytes(), key_file.read_bytes()
+            certificate_pem, stored = certificate_file.read_bytes(), key_file.read_bytes()
+            trusted = note.read_bytes() if (note := directory / TRUSTED_FILE).exists() else certificate_pem
         except OSError as error:
             raise CaError(f"cannot read the CA in {directory}: {error}; `odysseyctl ca init` makes one") from error
         if mode & 0o077:
@@ -129,15 +139,17 @@ class CertificateAuthority:
             certificate = x509.load_pem_x509_certificate(certificate_pem)
             public = certificate.public_key()
             key = (
-                HsmKey(KeyUri.parse(key_pem.decode().strip()), public, attended=attended)
+                HsmKey(KeyUri.parse(stored.decode().strip()), public, attended=attended)
                 if key_file.name == CA_URI_FILE and isinstance(public, ec.EllipticCurvePublicKey)
-                else serialization.load_pem_private_key(key_pem, password=None)
+                else serialization.load_pem_private_key(stored, password=None)
             )
         except (ValueError, TypeError, HsmError) as error:
             raise CaError(f"{certificate_file} or {key_file} is damaged: {error}") from error
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise CaError(f"{key_file} holds no elliptic curve key")
-        return cls(certificate, key)
+        authority = cls(certificate, key)
+        authority.bundle = trusted.decode(errors="replace")
+        return authority
 
     @property
     def pem(self) -> bytes:
@@ -175,35 +187,32 @@ class CertificateAuthority:
         """
         if use_rsa and role != "switch":
             raise CaError(f"only a switch may have an RSA key, and this is for the role {role}")
+        if self.fingerprint not in authorities(self.bundle):
+            raise CaError(f"the cluster does not trust this CA, says {TRUSTED_FILE} beside it: use the new one")
         key = rsa.generate_private_key(65537, RSA_BITS) if use_rsa else ec.generate_private_key(ec.SECP256R1())
         certificate = self._certify(key.public_key(), role, name, hosts)
-        make_private_directory(directory)
-        write_together(
-            directory,
-            {
-                "key.pem": (_key_pem(key), PRIVATE_FILE),
-                "cert.pem": (certificate, PUBLIC_FILE),
-                "ca.pem": (self.pem, PUBLIC_FILE),
-            },
-        )
+        install(directory, Identity(self.cluster, role, name), key, certificate.decode(), self.bundle)
         return IssuedFiles(directory / "cert.pem", directory / "key.pem", directory / "ca.pem")
 
-    def sign(self, csr_pem: bytes, role: str, name: str, *, series: str = "") -> bytes:
+    def sign(self, csr_pem: bytes, role: str, name: str, *, series: str = "", hosts: Iterable[str] = ()) -> bytes:
         """Answer a PKCS#10 request (RFC 2986) with a certificate for `role`/`name`, PEM.
 
         Only the public key is taken from the request; its signature proves that the asker has the private key.
         `series` is what `odyssey.security.revocation` gave for it.
         Raises CaError for a request that is damaged, is not signed by its key, or has no P-256 key.
         """
-        return self._certify(checked_request_key(csr_pem), role, name, (), series)
+        return self._certify(checked_request_key(csr_pem), role, name, hosts, series)
 
-    async def signed(self, csr_pem: bytes, role: str, name: str, *, series: str = "") -> bytes:
+    async def signed(
+        self, csr_pem: bytes, role: str, name: str, *, series: str = "", hosts: Iterable[str] = ()
+    ) -> bytes:
         """`sign` for an event loop, which does not wait for a token. Raises CaError, CaUnavailable among them."""
+        sign = functools.partial(self.sign, csr_pem, role, name, series=series, hosts=hosts)
         if self.key_uri is None:
-            return self.sign(csr_pem, role, name, series=series)
+            return sign()
         try:
             async with asyncio.timeout(TURN_SECONDS):
-                return await asyncio.wrap_future(_HSM_THREAD.submit(self.sign, csr_pem, role, name, series=series))
+                return await asyncio.wrap_future(_HSM_THREAD.submit(sign))
         except TimeoutError:
             raise CaUnavailable(f"the CA's key {self.key_uri} was busy for {TURN_SECONDS:g} s; try again") from None
 
@@ -220,7 +229,7 @@ class CertificateAuthority:
             _certificate(name, public_key, [x509.UniformResourceIdentifier(uri), *map(_host_name, hosts)], series)
             .issuer_name(self._certificate.subject)
             .not_valid_before(max(now - CLOCK_SKEW, self._certificate.not_valid_before_utc))
-            .not_valid_after(min(now + LEAF_LIFETIME, self._certificate.not_valid_after_utc))
+            .not_valid_after(min(now + (self.life or LEAF_LIFETIME), self._certificate.not_valid_after_utc))
             .add_extension(usages, critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier), critical=False)
             .sign(self._key, hashes.SHA256())
@@ -255,7 +264,9 @@ def checked_request_key(csr_pem: bytes) -> ec.EllipticCurvePublicKey:
 def _self_signed(key: ec.EllipticCurvePrivateKey, cluster: str) -> x509.Certificate:
     """A root certificate that may sign leaves and no further authority."""
     now = datetime.datetime.now(datetime.UTC)
-    name, public_key = f"Odyssey CA {cluster}", key.public_key()
+    public_key = key.public_key()
+    # During a rotation there are two, and people and switches tell them apart by name.
+    name = f"Odyssey CA {cluster} {x509.SubjectKeyIdentifier.from_public_key(public_key).digest.hex()[:8]}"
     uri = x509.UniformResourceIdentifier(f"odyssey://{cluster}")
     return (
         _certificate(name, public_key, [uri], signs=True)
@@ -318,10 +329,3 @@ def _host_name(host: str) -> x509.GeneralName:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
         return x509.DNSName(host)
-
-
-def _key_pem(key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) -> bytes:
-    """A private key as unencrypted PKCS#8 PEM; the file's mode protects it."""
-    return key.private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )

@@ -2,11 +2,12 @@
 """The enrolment server: a newcomer with a one-time token gets its first certificate.
 
 The newcomer has no certificate yet, so TLS 1.3 shows only the server's; the token shows who the newcomer is. Messages
-are JSN1 frames with RDMP's `call` and `reply`, without `hello`. Two methods:
+are JSN1 frames with RDMP's `call` and `reply`, without `hello`. Methods:
 
 - `enrol.ca` {} -> {"ca": PEM}: the newcomer compares its SHA-256 with the one in its token, then connects again and
   trusts nothing else.
 - `enrol.sign` {"token", "role", "name", "csr"} -> {"certificate", "ca", "cluster"}.
+- `enrol.renew` {"certificate", "csr"} -> {"certificate", "ca"}: for a member whose certificate has ended.
 """
 
 from __future__ import annotations
@@ -24,16 +25,21 @@ from typing import Any
 
 from odyssey.security.ca import CaError, CaUnavailable, CertificateAuthority
 from odyssey.security.ratelimit import RateLimiter, rate_key
+from odyssey.security.renewal import Issuer
 from odyssey.security.tokens import JoinTokens
+from rdmp.contexts import ServerContext, current
 from rdmp.frames import Decoder, FrameError, encode
 from rdmp.rpc import RpcError
 
 _log = logging.getLogger(__name__)
 
 Report = Callable[[Mapping[str, Any]], Awaitable[object]]
+Renew = Callable[[str, str, str], Awaitable[Mapping[str, Any]]]
+"""Answers `enrol.renew`: takes certificate, request and the address that they came from. Raises RpcError."""
 
 _PARAMETERS = {"token": 256, "role": 32, "name": 64, "csr": 16 * 1024}
 """The parameters of `enrol.sign` and their greatest length in characters."""
+_RENEWAL = {"certificate": 16 * 1024, "csr": 16 * 1024}
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,12 +79,13 @@ class EnrolServer:
 
     def __init__(
         self,
-        authority: CertificateAuthority,
+        authority: CertificateAuthority | Issuer,
         tokens: JoinTokens,
-        context: ssl.SSLContext,
+        context: ServerContext,
         *,
         limits: EnrolLimits | None = None,
         report: Report | None = None,
+        renew: Renew | None = None,
     ) -> None:
         """`report` is told {"role", "name", "address"} of each certificate before it is handed out.
 
@@ -93,6 +100,7 @@ class EnrolServer:
         self._report = report
         self.refused: Callable[[str, str, RpcError], None] = lambda *_: None
         """Is told address, service and error of each refusal."""
+        self._renew = renew
         self._rates = RateLimiter(self._limits.burst, self._limits.per_minute, self._limits.addresses)
         self._addresses: Counter[str] = Counter()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -164,7 +172,7 @@ class EnrolServer:
         transport, _ = await loop.connect_accepted_socket(
             lambda: protocol,
             connection,
-            ssl=self._context,
+            ssl=current(self._context),
             ssl_handshake_timeout=self._limits.handshake_timeout,
             ssl_shutdown_timeout=self._limits.handshake_timeout,
         )
@@ -228,7 +236,10 @@ class EnrolServer:
         self.check()
         if method == "enrol.sign":
             return await self._sign(_texts(params), address)
-        raise EnrolRefused("unknown_method", "there are enrol.ca and enrol.sign; everything else needs a certificate")
+        if method == "enrol.renew" and self._renew is not None:
+            texts = _texts(params, _RENEWAL)
+            return await self._renew(texts["certificate"], texts["csr"], address)
+        raise EnrolRefused("unknown_method", "there are enrol.ca, enrol.sign and enrol.renew, and nothing else here")
 
     async def _sign(self, params: Mapping[str, str], address: str) -> Mapping[str, Any]:
         """Sign first, then use the token up, then hand out: a request that cannot be signed costs no token."""
@@ -247,15 +258,15 @@ class EnrolServer:
         _log.info("enrolment: %s/%s joined from %s", record.role, record.name, address)
         return {
             "certificate": certificate.decode(),
-            "ca": self._authority.pem.decode(),
+            "ca": self._authority.bundle,
             "cluster": self._authority.cluster,
         }
 
 
-def _texts(params: Mapping[str, Any]) -> dict[str, str]:
-    """The parameters of `enrol.sign`. Raises EnrolRefused that names the faulty one."""
+def _texts(params: Mapping[str, Any], wanted: Mapping[str, int] = _PARAMETERS) -> dict[str, str]:
+    """The `wanted` parameters. Raises EnrolRefused that names the faulty one."""
     texts: dict[str, str] = {}
-    for name, longest in _PARAMETERS.items():
+    for name, longest in wanted.items():
         value = params.get(name)
         if not isinstance(value, str) or not 0 < len(value) <= longest:
             raise EnrolRefused("bad_message", f"$.params.{name} must be a text of 1 to {longest} characters")

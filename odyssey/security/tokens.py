@@ -50,13 +50,13 @@ class JoinTokens:
     """Makes tokens and accepts each once."""
 
     def __init__(
-        self, store: TokenStore, cluster: str, ca_fingerprint: str, clock: Callable[[], float] = time.time,
-        revoked: Revoked | None = None,
+        self, store: TokenStore, cluster: str, ca_fingerprint: str | Callable[[], str],
+        clock: Callable[[], float] = time.time, revoked: Revoked | None = None,
     ) -> None:  # fmt: skip
-        """`clock` gives seconds since the epoch; `ca_fingerprint` is `CertificateAuthority.fingerprint`."""
+        """`clock` gives seconds since the epoch; `ca_fingerprint` is, or gives, that of the CA which signs now."""
         self._store = store
         self._cluster = cluster
-        self._fingerprint = ca_fingerprint
+        self._fingerprint = ca_fingerprint if callable(ca_fingerprint) else lambda: ca_fingerprint
         self._clock = clock
         self._revoked = revoked or Revoked()
 
@@ -77,13 +77,13 @@ class JoinTokens:
         digest = hashlib.sha256(secret).hexdigest()
         record = TokenRecord(_token_id(digest), digest, role, name, created=now, expires=now + lifetime, series=series)
         await self._store.add(record, by)
-        text = f"ODY1-{self._fingerprint}-{base64.b32encode(secret).decode()}"
+        text = f"ODY1-{self._fingerprint()}-{base64.b32encode(secret).decode()}"
         return IssuedToken(text, record.id, role, name, record.expires)
 
     async def check(self, text: str, role: str, name: str) -> TokenRecord:
         """The record of a token that `role`/`name` may use now. Uses nothing up. Raises TokenRefused."""
         fingerprint, secret = split_token(text)
-        if not hmac.compare_digest(fingerprint, self._fingerprint):
+        if not hmac.compare_digest(fingerprint, self._fingerprint()):
             raise TokenRefused("cluster", "this token belongs to another cluster (its CA fingerprint is not ours)")
         digest = hashlib.sha256(secret).hexdigest()
         record = await self._store.find(_token_id(digest))

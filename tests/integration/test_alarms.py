@@ -130,6 +130,7 @@ async def test_a_controller_that_hangs_holds_up_nobody(shop: Orchestra) -> None:
 async def test_a_certificate_that_ends_soon_or_has_ended_is_told(
     shop: Orchestra, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("rdmp.tls.OVERDUE", 0.0)
     monkeypatch.setattr(ca, "LEAF_LIFETIME", timedelta(days=5))
     await shop.leave("h3")
     await shop.join("h3")
@@ -152,6 +153,14 @@ async def test_a_certificate_that_ends_soon_or_has_ended_is_told(
             Endpoint.parse(f"tls:127.0.0.1:{shop.port}"), TlsFiles(files.cert, files.key, files.ca)
         )
     assert set(await alarms(shop)) == {"host/h3"}, "people renew theirs, or have left"
+
+
+async def test_a_rotation_of_the_ca_is_told_and_waits_for_the_whole_inventory(shop: Orchestra) -> None:
+    ca.CertificateAuthority.create(shop.folder / "next", "lab")
+    await shop.leave("h3")
+    told = await shop.ask("ca.rotate", next=str(shop.folder / "next"))
+    assert {"agent/h3", "controller/controller", "switch/sw1", "switch/sw2"} <= set(told["waitsFor"])
+    assert "phase trust" in (await alarms(shop))["renewal/ca"]
 
 
 async def test_a_role_confined_to_a_platform_sees_its_nodes_alone(shop: Orchestra) -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from rdmp import certificates
 from rdmp.client import Client
+from rdmp.contexts import Reloading
 from rdmp.endpoints import Endpoint
 from rdmp.rpc import RpcError
 from rdmp.runner import ParticipantRunner
@@ -55,25 +55,12 @@ async def test_a_connection_ends_when_its_certificate_does(cluster: Cluster, mon
         assert hub.shut_out() == [files.certificate()]
 
 
-async def test_a_renewed_certificate_is_shown_without_a_restart(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(certificates, "LOOK_SECONDS", 0.05)
-    files = cluster.pki.issue("agent", "h1", days=2)
-    async with cluster.hub() as (hub, port), running(Recorder(), cluster.folder / "journal", files, [port]):
-        assert [peer.certificate for peer in hub.peers()] == [files.certificate()]
-        cluster.pki.issue("agent", "h1", days=90)
-        await until(lambda: [peer.certificate for peer in hub.peers()] == [files.certificate()])
-
-
 async def test_a_server_shows_its_renewed_certificate_without_a_restart(cluster: Cluster) -> None:
     files = cluster.pki.issue("orchestrator", "o1", days=2)
-    context = files.server_context()
-    own = certificates.OwnCertificate(files, [context])
-    own.look()
+    context = Reloading(files)
 
     async def shown() -> Certificate:
-        server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=context)
+        server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=context.now())
         async with server:
             port = server.sockets[0].getsockname()[1]
             client = cluster.pki.issue("agent", "h1").client_context()
@@ -83,8 +70,9 @@ async def test_a_server_shows_its_renewed_certificate_without_a_restart(cluster:
 
     before = await shown()
     assert before == files.certificate()
+    files.key.write_text("half")
+    assert await shown() == before, "the last good files serve"
     cluster.pki.issue("orchestrator", "o1", days=90)
-    own.look()
     assert before != await shown() == files.certificate()
 
 

@@ -119,7 +119,7 @@ async def test_a_question_by_tls_as_an_operator(site: Site) -> None:
     where = ("--server", f"127.0.0.1:{site.port}", "--pki", str(site.folder / "alice"))
     code, _, err = await site.run(*where, "status", "-o", "json")
     assert (code, err) == (0, "")
-    assert site.handler.calls[0][0] == Identity("lab", "operator", "alice")
+    assert str(site.handler.calls[0][0]) == "odyssey://lab/operator/alice"
 
 
 async def test_an_operator_is_told_that_the_own_certificate_ends_or_has_ended(

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from odyssey.cli.app import App, Group
+from odyssey.cli.commands import rotation
 from odyssey.cli.completion import known_names
 from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.table import Column
@@ -42,6 +43,11 @@ _directory = click.option(
 @click.group(cls=Group)
 def ca() -> None:
     """The certificate authority: who somebody is."""
+
+
+ca.add_command(rotation.status)
+ca.add_command(rotation.rotate)
+ca.add_command(rotation.renew)
 
 
 @ca.command()

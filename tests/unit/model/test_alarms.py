@@ -343,13 +343,13 @@ def certificate(role: str, name: str, days: float) -> Certificate:
 
 
 def test_certificates_warn_in_three_steps() -> None:
-    ending = [certificate("agent", f"h{days}", days) for days in (60, 29, 13, 2)]
+    ending = [certificate("agent", f"h{days}", days) for days in (60, 29, 17, 13, 2)]
     found = alarms_of(sight(certificates=ending))
     assert [(alarm.severity.value, alarm.subject) for alarm in found] == [
-        ("critical", "certificate/agent/h2"), ("major", "certificate/agent/h13"), ("minor", "certificate/agent/h29"),
+        ("critical", "certificate/agent/h2"), ("major", "certificate/agent/h13"), ("minor", "certificate/agent/h17"),
     ]  # fmt: skip
     assert found[0].text == "the certificate of odyssey://lab/agent/h2 ends in 2 days"
-    assert found[0].remedy.startswith("`odysseyctl host join h2`")
+    assert "`odysseyctl host join h2`" in found[0].remedy
 
 
 def test_the_certificate_of_a_switch_is_told_as_the_controller_saw_it() -> None:
@@ -370,7 +370,7 @@ def test_a_host_that_is_away_for_its_certificate_is_one_alarm() -> None:
 
 def test_the_worst_comes_first() -> None:
     fabric = samples.report(down=(*H3, SwitchPort("sw1", 1)))
-    found = alarms_of(sight(certificates=[certificate("agent", "h1", 29)], connected=only("h1", "h2"), fabric=fabric))
+    found = alarms_of(sight(certificates=[certificate("agent", "h1", 17)], connected=only("h1", "h2"), fabric=fabric))
     assert [alarm.severity for alarm in found] == [Severity.CRITICAL, Severity.MAJOR, Severity.MINOR]
 
 

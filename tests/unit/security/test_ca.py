@@ -89,7 +89,8 @@ def test_files_are_replaced_whole_and_leave_nothing_behind(authority: Certificat
     first = authority.issue("agent", "h1", tmp_path / "h1").cert.read_bytes()
     second = authority.issue("agent", "h1", tmp_path / "h1").cert.read_bytes()
     assert first != second
-    assert sorted(path.name for path in (tmp_path / "h1").iterdir()) == ["ca.pem", "cert.pem", "key.pem"]
+    kept = sorted(path.name for path in (tmp_path / "h1").rglob("*") if path.is_file() and not path.is_symlink())
+    assert kept == ["ca.pem", "cert.pem", "key.pem", "previous-key.pem"]
 
 
 def test_the_names_of_a_request_are_ignored(authority: CertificateAuthority) -> None:

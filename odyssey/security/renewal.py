@@ -1,0 +1,197 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The CAs as one orchestrator has them: it signs with the one whose turn it is, for others and for itself."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import fields
+from datetime import timedelta
+from pathlib import Path
+
+from cryptography import x509
+
+from odyssey.config import Config
+from odyssey.security.ca import TRUSTED_FILE, CaError, CertificateAuthority
+from odyssey.security.revocation import Revocations
+from odyssey.security.trust import KEY, Held, Trust
+from odyssey.state.store import Store, StoreError
+from rdmp import keys
+from rdmp.enrolment import pki_files
+from rdmp.files import PUBLIC_FILE, write_together
+from rdmp.renewal import PAUSE_SECONDS, RETRY_SECONDS, Call, Json, Renewer
+from rdmp.rpc import RpcError
+from rdmp.tls import Certificate
+
+LOOK_SECONDS = 1.0
+"""How often an orchestrator looks at its own files, and at a rotation."""
+Renew = Callable[[Certificate, str], Awaitable[str]]
+"""Gives the successor (PEM) of a certificate, for a request."""
+
+_log = logging.getLogger(__name__)
+
+
+class Issuer:
+    """Of leader and standby alike. `trust` is empty where there is neither a CA nor a certificate."""
+
+    def __init__(self, config: Config, store: Store, revocations: Revocations) -> None:
+        self.cluster = config.cluster
+        self.subject = f"orchestrator/{config.name}"
+        self.trust = Trust()
+        self._config = config
+        self._store = store
+        self._revocations = revocations
+        self._files = pki_files(config.pki_dir)
+        self._loaded: dict[str, CertificateAuthority] = {}
+        self._fault, self._pause, self._retry = "", PAUSE_SECONDS, 0.0
+
+    async def open(self) -> None:
+        """Read what is trusted. Raises CaError if `ca_dir` is of no use, unless a rotation has named another folder."""
+        await self.refresh()
+        if self._config.ca_dir is not None and not self.trust.folders:
+            authority = CertificateAuthority.load(self._config.ca_dir)
+            if not self.trust.current:
+                self.trust = Trust(authority.fingerprint, authority.pem.decode())
+
+    async def refresh(self) -> None:
+        """Take `trust` from the store, or from our files if the store has never heard of our CA.
+
+        That is so before the first rotation, and after a backup was put back: it must not bring a retired CA back.
+        """
+        document = await self._store.get(KEY)
+        value = {} if document is None else document.value
+        trust = Trust(**{one.name: value[one.name] for one in fields(Trust) if one.name in value})
+        with contextlib.suppress(OSError, ValueError):  # there are none without TLS; who needs them tells what is wrong
+            own = x509.load_pem_x509_certificate(self._files.cert.read_bytes())
+            self.subject = Certificate.read(own).identity.subject
+            if keys.issuer(own, trust.bundle + trust.former) is None:
+                bundle = self._files.ca.read_text(encoding="utf-8")
+                trust = Trust(keys.issuer(own, bundle) or "", bundle)
+        if trust.current and trust != self.trust:
+            self.trust = trust
+
+    def pin(self) -> str:
+        """The SHA-256 of the CA that join tokens pin: the one whose certificate the enrolment port shows."""
+        return self.trust.signer()
+
+    @property
+    def pem(self) -> bytes:
+        """That CA's certificate."""
+        return keys.pem(self.trust.trusted[self.pin()]).encode()
+
+    @property
+    def bundle(self) -> str:
+        """The CAs that are trusted, PEM."""
+        return self.trust.bundle
+
+    def due(self, certificate: Certificate) -> bool:
+        """Whether it is time to renew a certificate."""
+        return self.trust.due(certificate, self._config.certificate_life, time.time())
+
+    async def signed(self, csr_pem: bytes, role: str, name: str, *, series: str = "") -> bytes:
+        """The certificate of a newcomer, PEM. Raises CaError."""
+        if self.trust.urgent:
+            raise CaError("nobody joins during `ca rotate --now`")
+        return await self._authority(self.trust.signer(role)).signed(csr_pem, role, name, series=series)
+
+    async def successor(self, old: Certificate, request: str) -> str:
+        """A certificate with the names of a genuine one, PEM. Raises RpcError if that is revoked, CaError."""
+        who, series = old.identity, self._revocations.check(old)
+        extensions = x509.load_der_x509_certificate(old.der).extensions
+        names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        hosts = [str(one.value) for one in names if isinstance(one, x509.DNSName | x509.IPAddress)]
+        authority = self._authority(self.trust.signer(who.role))
+        return (await authority.signed(request.encode(), who.role, who.name, series=series, hosts=hosts)).decode()
+
+    def _authority(self, fingerprint: str) -> CertificateAuthority:
+        if self._config.ca_dir is None:
+            raise CaError(f"orchestrator {self._config.name} holds no CA ([odysseyd] ca_dir)")
+        if fingerprint in self._loaded:
+            return self._loaded[fingerprint]
+        reasons, named = [], Path(self.trust.folders.get(fingerprint, self._config.ca_dir))
+        for folder in dict.fromkeys((self._config.ca_dir, named)):
+            try:
+                found = CertificateAuthority.load(folder)
+            except CaError as error:
+                reasons.append(str(error))
+                continue
+            if found.fingerprint == fingerprint:
+                found.life = timedelta(seconds=self._config.certificate_life)
+                return self._loaded.setdefault(fingerprint, found)
+            reasons.append(f"{folder} holds another CA")
+        raise CaError(f"orchestrator {self._config.name} lacks {self.trust.name(fingerprint)}: {'; '.join(reasons)}")
+
+    def signs(self) -> list[str] | None:
+        """The trusted CAs that are here; None if this orchestrator is not meant to have any."""
+        found = []
+        for fingerprint in self.trust.trusted:
+            with contextlib.suppress(CaError):
+                found.append(self._authority(fingerprint).fingerprint)
+        return None if self._config.ca_dir is None else found
+
+    def held(self) -> Held:
+        """What this orchestrator holds."""
+        try:
+            own, trusts = self._files.certificate(), keys.authorities(self._files.ca.read_text(encoding="utf-8"))
+        except (OSError, ValueError) as error:
+            return Held("", 0.0, (), self.signs(), str(error))
+        return Held(own.issuer, own.ends, list(trusts), self.signs(), self._fault)
+
+    async def keep_own(self, renew: Renew) -> None:
+        """Bring our own files up to date. What fails is logged, shown by `held`, and tried again after a pause."""
+        if not self.trust.current or time.monotonic() < self._retry:
+            return
+        try:
+            if self._files.cert.exists():
+                await self._update(renew)
+        except (CaError, RpcError, StoreError, OSError, ValueError) as error:
+            if str(error) != self._fault:
+                _log.warning("cannot keep the certificate in %s up to date: %s", self._config.pki_dir, error)
+            self._fault, self._pause = str(error), min(2 * self._pause, RETRY_SECONDS)
+            self._retry = time.monotonic() + self._pause
+        else:
+            self._fault, self._pause = "", PAUSE_SECONDS
+
+    async def _update(self, renew: Renew) -> None:
+        own, folder = self._files.certificate(), self._config.pki_dir
+        if own.issuer not in self.trust.retired:
+            await asyncio.to_thread(keys.trust, folder, self.bundle)
+        if self.due(own):
+            key = keys.new_key()
+            certificate = await renew(own, keys.request(key))
+            await asyncio.to_thread(keys.install, folder, own.identity, key, certificate, self.bundle)
+            _log.info("the certificate of %s was renewed", own.identity)
+
+    def tell_folders(self) -> None:
+        """Note beside each CA which ones are trusted, for the commands that work without odysseyd."""
+        if self._config.ca_dir is None or not self.trust.folders:
+            return
+        for folder in {self._config.ca_dir, *map(Path, self.trust.folders.values())}:
+            # A folder may be gone or read-only, and the cluster does not depend on the note.
+            with contextlib.suppress(OSError, ValueError):
+                path = folder / TRUSTED_FILE
+                known = keys.authorities(self.bundle + self.trust.former)
+                if known.keys().isdisjoint(keys.authorities((folder / keys.CA_FILE).read_text(encoding="utf-8"))):
+                    continue  # the folder has been used again, for a CA that is still to come
+                if not path.exists() or path.read_text(encoding="utf-8") != self.bundle:
+                    write_together(folder, {TRUSTED_FILE: (self.bundle.encode(), PUBLIC_FILE)})
+
+    async def stand_by(self, call: Call) -> None:
+        """Renew at the leader as any member does, for ever. One that was off for too long for that helps itself."""
+
+        async def telling(method: str, params: Json, timeout: float) -> Json:
+            signs = self.signs() if method == "certificate.watch" else None
+            return await call(method, params if signs is None else {**params, "signs": signs}, timeout)
+
+        async with asyncio.TaskGroup() as group:
+            group.create_task(Renewer(self._config.pki_dir, telling).run())
+            while True:
+                await self.refresh()
+                await asyncio.to_thread(self.tell_folders)
+                held, newest = self.held(), self.trust.next or self.trust.current
+                if held.ends <= time.time() or held.issuer in self.trust.retired or newest not in (held.trusts or ()):
+                    await self.keep_own(self.successor)
+                await asyncio.sleep(LOOK_SECONDS)
