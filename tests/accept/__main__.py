@@ -52,7 +52,7 @@ def main() -> int:
     except ValueError as error:
         parser.error(str(error))
     if options.list:
-        print("\n".join(f"{scenario.name:<12}  {scenario.title}" for scenario in chosen))
+        print("\n".join(f"{scenario.name:<16}  {scenario.title}" for scenario in chosen))
         return 0
     seed = random.randrange(1 << 32) if options.seed is None else options.seed
     reports = {}

@@ -93,6 +93,11 @@ class Plane(World):
         """The epoch of the leader, once there is one."""
         return int((await self.ask("status", at=await self.leader()))["epoch"])
 
+    async def knows(self, call: str) -> bool:
+        """Whether `call show` finds a call."""
+        shown = await self.ctl("call", "show", call, check=False)
+        return f"there is no call {call}" not in shown.err
+
     async def restart(self, orchestrator: str) -> None:
         """Stop an orchestrator if it runs, start it, and wait until it answers, as a standby or as the leader."""
         await self.stop(orchestrator)
