@@ -2,7 +2,7 @@
 # Everything a newcomer may type. The targets install what they need (Debian 12, as root); a second run is instant.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-tests lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling lab-up lab-down lock clean
+.PHONY: help setup setup-tests lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state lab-up lab-down lock clean
 PY := .venv/bin/python
 PYTEST := $(PY) -m pytest --dist loadgroup --no-loadscope-reorder --numprocesses
 # Tests start thousands of short processes, which would compile everything each time.
@@ -77,6 +77,10 @@ bench-update: setup-tests ## an update and a lost host under load, beside Docker
 
 bench-scaling: setup-tests ## admission, waking and a step of load, beside Docker Swarm; BENCH_REPORT=FILE writes JSON, QUICK=1 is small
 	@$(PY) -m tests.bench.scaling $(if $(BENCH_REPORT),--report $(BENCH_REPORT)) $(if $(QUICK),--quick)
+
+bench-state: setup ## commits on three stores, takeover, a large cluster; BENCH_REPORT=FILE writes JSON, QUICK=1 is small
+	@.ci/install postgresql
+	@$(PY) -m tests.bench.state $(if $(BENCH_REPORT),--report $(BENCH_REPORT)) $(if $(QUICK),--quick)
 
 accept: setup-tests ## long scenarios that show from outside what is promised; ONLY="turmoil ...", MINUTES=20, SEED=N, REPORT=FILE
 	@$(PY) -m tests.accept $(ONLY) --minutes $(or $(MINUTES),20) $(if $(SEED),--seed $(SEED)) $(if $(REPORT),--report $(REPORT))
