@@ -24,6 +24,7 @@ from odyssey.state.sqlite import SqliteStore
 from rdmp.client import Client
 from rdmp.endpoints import Endpoint
 from rdmp.enrolment import EnrolmentError, enrol, pki_files
+from rdmp.renewal import renew_late
 from rdmp.rpc import RpcError
 from rdmp.tls import Caller, TlsFiles
 from tests.integration.orchestra import INVENTORY, Orchestra
@@ -150,7 +151,11 @@ async def test_what_is_signed_during_a_revocation_is_revoked(site: Site, monkeyp
         await site.ask("ca.revoke", subject="operator/bob")
         return authority.sign(*arguments, **more)
 
+    files = await site.enrol("bob")
+    before = files.certificate()
     monkeypatch.setattr(ca.CertificateAuthority, "signed", slowly)
+    await renew_late(files.cert.parent, [site.enrolment])
+    assert files.certificate() != before and await site.refusal(files) == REVOKED
     with pytest.raises(EnrolmentError, match="was revoked"):
         await site.enrol("bob")
 

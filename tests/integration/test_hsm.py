@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import shutil
 from pathlib import Path
 from unittest.mock import Mock
@@ -13,6 +14,8 @@ import pytest
 from odyssey.security import hsm
 from odyssey.security.ca import CaError, CaUnavailable, CertificateAuthority
 from rdmp.enrolment import EnrolmentError
+from rdmp.rpc import RpcError
+from tests.integration import test_renewal
 from tests.integration.test_access import Site
 from tests.softhsm import MODULE, PIN, SoftHsm
 
@@ -52,6 +55,23 @@ async def test_odysseyd_outlives_a_token_that_is_absent_or_hangs(
         assert await site.refusal(await site.enrol("bob", token)) is None
     finally:
         await site.stop()
+
+
+async def test_a_rotation_moves_a_cluster_to_a_token(
+    card: SoftHsm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("odyssey.api.rotation.LOOK_SECONDS", 0.05)
+    monkeypatch.setattr("rdmp.renewal.PAUSE_SECONDS", 0.02)
+    async with contextlib.AsyncExitStack() as stack:
+        site = test_renewal.Site(tmp_path, stack)
+        await site.start()
+        await site.agent("h1")
+        before = site.certificate("h1").issuer
+        with card.pulled(), pytest.raises(RpcError, match="it is not there"):
+            await site.ask("ca.rotate", next=str(tmp_path / "hard"))
+        await site.ask("ca.rotate", next=str(tmp_path / "hard"))
+        await site.reaches("steady")
+        assert before != site.certificate("h1").issuer == site.certificate("odysseyd").issuer
 
 
 def test_a_wrong_pin_is_tried_once(card: SoftHsm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
