@@ -110,7 +110,8 @@ class Replica:
         yield from _chunks("audit", audit)
         yield _encode_body({
             "meta": asdict(self.meta), "leader": self.leader and asdict(self.leader), "lastEvent": self.last_event,
-            "auditHead": self.audit_head, "torn": self.torn,
+            "auditHead": self.audit_head,
+            **({} if self.torn else {"torn": False}),  # to say True again would empty the replica again
         })  # fmt: skip
 
     def copy(self) -> Replica:
