@@ -20,6 +20,8 @@ from rdmp.events import Event, NewEvent
 
 BODY_SIZE = 1_000_000
 """Characters after which a body takes no further commit or row."""
+AUDIT_ROWS = 250
+"""In one entry of an import. MongoDB files them one by one, and all within the timeout of one request."""
 EMPTY = "{}"
 _encode_body = json.JSONEncoder(separators=(",", ":")).encode
 _number = attrgetter("n")
@@ -107,7 +109,8 @@ class Replica:
         yield _encode_body({"torn": True})
         yield from _chunks("documents", self.documents.values())
         yield from _chunks("events", self.events)
-        yield from _chunks("audit", audit)
+        for start in range(0, len(audit), AUDIT_ROWS):
+            yield from _chunks("audit", audit[start : start + AUDIT_ROWS])
         yield _encode_body({
             "meta": asdict(self.meta), "leader": self.leader and asdict(self.leader), "lastEvent": self.last_event,
             "auditHead": self.audit_head,
