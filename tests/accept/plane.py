@@ -41,6 +41,8 @@ class Plane(World):
         self.violations: list[str] = []
         self.may_restart: set[str] = set()
         """Nodes whose containers the scenario itself ends."""
+        self.may_forget: set[str] = set()
+        """Transactions that were seen committed, and that the scenario pushes out of the 1,000 which are kept."""
         self.may_lose: list[tuple[float, float]] = []
         """From when to when (seconds since 1970) the scenario itself breaks the way of requests."""
 
@@ -155,7 +157,8 @@ class StateScenario(Scenario):
             try:
                 await self.play(plane, options, note)
                 await plane.settled()
-                plane.violations += await plane.half_done()
+                forgotten = tuple(f"transaction {tx} is not committed" for tx in plane.may_forget)
+                plane.violations += [one for one in await plane.half_done() if not one.endswith(forgotten)]
             except (WorldError, LabError, RpcError) as error:
                 plane.violations.append(str(error))
             counts = await load.finish()

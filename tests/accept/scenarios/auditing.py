@@ -8,7 +8,7 @@ import statistics
 import time
 from collections import Counter
 
-from lab import Lab, bootstrap, netns
+from lab import bootstrap, netns
 from lab.databases import PostgreSQL
 from lab.demo.netns import inside
 from lab.demo.world import ASK_TIMEOUT, until
@@ -35,10 +35,8 @@ class AuditLog(StateScenario):
     name = "state-18"
     title = "The audit log"
 
-    def prepare(self, lab: Lab, options: Options) -> None:
-        configure(lab, {"limits": {"events_kept": 100}})
-
     async def play(self, plane: Plane, options: Options, note: Note) -> None:
+        plane.may_forget = set((await plane.records()).committed())
         settings = plane.lab.settings
         ca = bootstrap.pki_directory(settings, "ca")
         for person in PEOPLE:
@@ -46,7 +44,8 @@ class AuditLog(StateScenario):
         there = netns.inside(settings.netns("mgmt"), [])
         server = LogServer(settings.directory / "pki/syslog", ca / "ca.pem", MANAGEMENT_ADDRESS, there)
         try:
-            configure(plane.lab, {"audit": {"syslog": server.endpoint, "syslog_ca": str(server.ca)}})
+            audit = {"syslog": server.endpoint, "syslog_ca": str(server.ca)}
+            configure(plane.lab, {"audit": audit, "limits": {"events_kept": 100}})
             for name in reversed(plane.orchestrators):
                 await plane.restart(name)
             await plane.leader()
@@ -106,6 +105,7 @@ async def _hang(plane: Plane, server: LogServer) -> None:
     await asyncio.to_thread(server.start)
     await until(whole, PATIENCE, lambda: f"all {log['records']} records at the log server")
     plane.measured["records"] = log["records"]
+    await _changes(plane, "after")  # tells the drift of the machine from an effect of the hang
 
 
 async def _outlive_events(plane: Plane) -> None:
