@@ -52,8 +52,8 @@ soak-controller: setup ## switches that connect and leave by thousands: threads,
 fuzz: setup ## coverage-guided fuzzing of RDMP; SECONDS=60 for all targets together
 	@$(PY) -m tests.fuzz --seconds $(if $(filter command,$(origin SECONDS)),$(SECONDS),60)
 
-simulate: setup ## RDMP under a simulated clock, network and disk: SEEDS=100000 FIRST=0 JOBS=1
-	@$(PY) -m tests.simulation --seeds $(or $(SEEDS),10000) --first $(or $(FIRST),0) --jobs $(or $(JOBS),1)
+simulate: setup ## RDMP under a simulated clock, network and disk: SEEDS=100000 FIRST=0 JOBS=1; LOG=1: the store's shared log
+	@$(PY) -m tests.simulation $(if $(LOG),--log) --seeds $(or $(SEEDS),10000) --first $(or $(FIRST),0) --jobs $(or $(JOBS),1)
 
 demo: setup ## the main job, start to end; DEMO_KEEP=1 leaves it up, DEMO_REPORT=FILE writes the result as JSON
 	@$(PY) -m lab.demo

@@ -61,6 +61,16 @@ class World:
     def _party(self, name: str, behaviour: Any) -> Party:
         return self.party_type(self, self.kernel, name, behaviour, LIMITS)
 
+    def about(self) -> list[str]:
+        """Return what this seed has chosen, for the top of its trace."""
+        plan = self.plan
+        return [
+            f"network: loss {plan.loss:g}, repeated {plan.repeat:g}, strays {plan.stray:g}, "
+            f"mean delay {plan.delay:g} s; disk {plan.disk_seconds:g} s; calls {plan.call_seconds:g} s; "
+            f"the store {'knows' if plan.fenced else 'ignores'} who leads",
+            *(f"caller {one.id} wants {dict(one.wanted)}, deadline {one.deadline:g} s" for one in plan.callers),
+        ]
+
     def run(self) -> None:
         """Let the trouble come and go, wait until everything is at rest, and judge.  Raises Violation."""
         try:

@@ -17,6 +17,10 @@ class Silence:
     since: float
     probed: bool = False
 
+    def after_entry(self, now: float) -> Silence:
+        """Time that was granted for a fault of the database stays: the entry may be from before that fault."""
+        return Silence(self.lease, max(self.since, now))
+
     def wants_probe(self, now: float) -> bool:
         """Whether two signs of life are missing, and it is not known yet whose fault that is."""
         return not self.probed and now >= self.since + 0.4 * self.lease

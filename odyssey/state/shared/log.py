@@ -90,7 +90,7 @@ class Log:
     def _apply(self, entry: Entry) -> None:
         if entry.body != EMPTY:
             try:
-                self.replica.apply(entry.body)
+                self.replica.apply(entry.body, entry.position)
             except (ValueError, TypeError) as error:
                 raise _damaged(f"entry {entry.n} cannot be read: {error}") from error
             self.changed = entry.position
@@ -108,7 +108,7 @@ class Log:
         head = await self._database.head()
         if head == self.position or await self._read_on(head) or await self._mend(head):
             return
-        if not await self.holds(self.position, head):
+        if await self.holds(self.position, head) is False:
             self._tell(f"commit {self.position.n} was seen here and is gone from the database")
         await self.load()
 
@@ -138,11 +138,12 @@ class Log:
                 return True
         return False
 
-    async def holds(self, position: Position, head: Position) -> bool:
-        """Whether an entry is part of the log that ends at `head`; one that was trimmed is taken to be."""
+    async def holds(self, position: Position, head: Position) -> bool | None:
+        """Whether an entry is part of the log that ends at `head`; None if that part is trimmed."""
         if position.n >= head.n:
             return position == head
-        return all(one.n > position.n or one.id == position.id for one in await self._database.entries(position.n, 1))
+        found = await self._database.entries(position.n, 1)
+        return found[0].id == position.id if found and found[0].n == position.n else None
 
     # Writing
 

@@ -15,6 +15,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from odyssey.state.chain import Account, AuditHead, AuditRow
+from odyssey.state.shared.database import Position
 from odyssey.state.store import SCHEMA_VERSION, Conflict, Contents, Document, Holder, Meta, Set, Step, Written, encode
 from rdmp.events import Event, NewEvent
 
@@ -22,6 +23,8 @@ BODY_SIZE = 1_000_000
 """Characters after which a body takes no further commit or row."""
 AUDIT_ROWS = 250
 """In one entry of an import. MongoDB files them one by one, and all within the timeout of one request."""
+TERMS = 1000
+"""Changes of the leader that are remembered."""
 EMPTY = "{}"
 _encode_body = json.JSONEncoder(separators=(",", ":")).encode
 _number = attrgetter("n")
@@ -75,6 +78,8 @@ class Replica:
     last_event: int = 0
     audit_head: AuditHead = field(default_factory=AuditHead)
     torn: bool = False
+    terms: tuple[Position, ...] = ()
+    """The entries by which the leader changed: they tell whose entries stood, when those are long trimmed."""
 
     @classmethod
     def of(cls, contents: Contents, leader: Holder | None) -> Replica:
@@ -83,8 +88,11 @@ class Replica:
         events = [_Event(one.index, one.time, one.topic, encode(one.data), one.publisher) for one in contents.events]
         return cls(contents.meta, leader, documents, events, contents.last_event, contents.audit_head)
 
-    def apply(self, text: str | bytes) -> None:
-        """Take in the body of an entry; each of its fields may be left out. Raises ValueError, TypeError."""
+    def apply(self, text: str | bytes, at: Position | None = None) -> None:
+        """Take in a line of a snapshot, or the body of the entry `at`; each of its fields may be left out.
+
+        Raises ValueError, TypeError.
+        """
         body = dict(json.loads(text))
         if body.get("torn"):
             self.documents, self.events = {}, []
@@ -100,6 +108,7 @@ class Replica:
             self.meta = Meta(**body["meta"])
         if "leader" in body:
             self.leader = body["leader"] and Holder(**body["leader"])
+            self.terms = (*self.terms, at)[-TERMS:] if at else tuple(map(Position._make, body.get("terms", ())))
         self.last_event = body.get("lastEvent", self.last_event)
         self.audit_head = AuditHead(*body.get("auditHead", self.audit_head))
         self.torn = body.get("torn", self.torn)
@@ -113,9 +122,15 @@ class Replica:
             yield from _chunks("audit", audit[start : start + AUDIT_ROWS])
         yield _encode_body({
             "meta": asdict(self.meta), "leader": self.leader and asdict(self.leader), "lastEvent": self.last_event,
-            "auditHead": self.audit_head,
+            "auditHead": self.audit_head, "terms": self.terms,
             **({} if self.torn else {"torn": False}),  # to say True again would empty the replica again
         })  # fmt: skip
+
+    def lasted(self, term: Position, n: int) -> bool:
+        """Whether the term that began with this entry lasted up to number `n`; one too old to know is taken to have."""
+        if term not in self.terms:
+            return len(self.terms) == TERMS and term.n < self.terms[0].n
+        return not any(term.n < later.n <= n for later in self.terms)
 
     def copy(self) -> Replica:
         """One that stays as this is now, for a thread to read."""

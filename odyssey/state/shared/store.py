@@ -40,6 +40,8 @@ from rdmp.events import Event
 from rdmp.moment import rfc3339
 
 _log = logging.getLogger(__name__)
+RETRY_SECONDS = 0.25
+"""At most between two tries of a write."""
 _ALL = 2**62
 
 
@@ -70,7 +72,7 @@ class SharedStore(Store):
     def __init__(self, database: Database, settings: StoreSettings, log: type[Log] = Log) -> None:
         self._database = database
         self._settings = settings
-        self._pause = settings.lease / 20
+        self._pause = min(settings.lease / 20, RETRY_SECONDS)
         self._log = log(database, self._pause)
         self._furthest = (0, self.meta)  # the highest commit that was seen of this incarnation
         self._queue: deque[_Commit] = deque()
@@ -162,7 +164,7 @@ class SharedStore(Store):
         clock, before = asyncio.get_running_loop().time, self._log.position
         await self._catch_up()
         if self._log.position != before:
-            return Silence(silence.lease, clock())
+            return silence.after_entry(clock())
         if silence.wants_probe(began := clock()):
             await self._database.probe()
             return silence.after_probe(began, clock())
@@ -286,11 +288,14 @@ class SharedStore(Store):
     async def _verdict(self) -> FencedError:
         """Why the head is not ours. If commits are gone that we acknowledged, nobody must decide without them."""
         ours, theirs = self._log.changed, Log(self._database, self._pause)
+        deposed = FencedError(f"another orchestrator has taken over after commit {self._log.position.n}")
         while True:
             try:
-                if await self._log.holds(ours, await self._database.head()):
-                    return FencedError(f"another orchestrator has taken over after commit {self._log.position.n}")
+                if held := await self._log.holds(ours, await self._database.head()):
+                    return deposed
                 await theirs.catch_up()
+                if held is None and theirs.replica.lasted(self._log.replica.terms[-1], ours.n):
+                    return deposed
                 if theirs.replica.meta.epoch < self.meta.epoch + EPOCH_LEAP:
                     draft = Draft(theirs.replica)
                     draft.add(None, [*_restored(theirs.replica, ours.n, self.meta), Lead(None)])
