@@ -1,0 +1,246 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Leaders and standbys on real servers that fail over, lose commits, and ask who is there."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import pytest
+
+from lab.databases import PostgreSQL, Servers
+from odyssey.security.ca import CertificateAuthority
+from odyssey.state.chain import Account
+from odyssey.state.shared.database import Entry, Position
+from odyssey.state.shared.log import Log
+from odyssey.state.shared.mongodb import MongoDB
+from odyssey.state.shared.postgres import Postgres
+from odyssey.state.shared.replica import EMPTY
+from odyssey.state.store import RESTORED, FencedError, Holder, LostError, Set, Store, StoreError
+from rdmp.events import NewEvent
+from rdmp.settings import ConfigError
+from tests.databases import running
+from tests.integration.stores import Stores
+from tests.waiting import PATIENCE, until
+
+NEVER = 3600.0
+"""A lease in which an idle leader gives no sign of life: to its standby it is as good as frozen."""
+BRISK = 0.5
+
+
+async def write(store: Store, count: int, prefix: str = "d") -> None:
+    for number in range(count):
+        await store.commit(Set(f"{prefix}/{number}", {}, expect=0), [NewEvent("t", {}, "now"), Account({})])
+
+
+async def totals(store: Store) -> tuple[int, int, int]:
+    return len(await store.list("")), await store.last_event(), len(await store.audit(0, 1_000_000))
+
+
+@contextlib.asynccontextmanager
+async def whole_again(servers: Servers) -> AsyncIterator[None]:
+    try:
+        yield
+    finally:
+        await asyncio.to_thread(servers.up)
+
+
+@pytest.fixture(params=["postgresql", "mongodb"])
+def url(request: pytest.FixtureRequest) -> str:
+    return str(request.getfixturevalue(request.param).fresh())
+
+
+async def test_of_many_that_start_at_once_on_an_empty_database_one_leads(tmp_path: Path, url: str) -> None:
+    async with Stores(tmp_path, url) as stores:
+        started = await asyncio.gather(*(stores.leader(f"o{n}") for n in range(6)), return_exceptions=True)
+        assert sorted(type(one).__name__ for one in started) == ["LeaseHeldError"] * 5 + ["SharedStore"]
+
+
+async def test_only_the_entry_that_follows_the_head_is_appended(url: str) -> None:
+    database = (Postgres if url.startswith("postgresql") else MongoDB)(url, None, PATIENCE)
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(database.close)
+        await database.create()
+        first, rival = Entry.after(Position(), EMPTY), Entry.after(Position(), EMPTY)
+        tried = [first, first, rival, Entry.after(rival.position, EMPTY), second := Entry.after(first.position, EMPTY)]
+        assert [await database.append(entry) for entry in tried] == [True, False, False, False, True]
+        await database.save(rival.position, b"of another history", 2)
+        assert (await database.load(), await database.entries(1, 9)) == (None, [first, second])
+        await database.save(second.position, b"whole", 2)
+        assert (await database.load(), await database.entries(1, 9)) == ((second.position, b"whole"), [second])
+
+
+async def test_the_fence_holds_when_the_log_was_trimmed(
+    tmp_path: Path, url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Log, "SNAPSHOT_SIZE", 2000)
+    async with Stores(tmp_path, url, lease=NEVER) as frozen, Stores(tmp_path, url, lease=BRISK) as others:
+        old = await frozen.leader("o1")
+        await write(old, 3, "old")
+        new = await others.opened()
+        assert await new.follow(Holder("o2")) == 2
+        await write(new, 60)
+        with pytest.raises(FencedError, match="has taken over") as refusal:
+            await old.commit(Set("late", {}), [Account({})])
+        assert await old.failed() is refusal.value
+        assert await totals(await others.opened()) == (63, 63, 63)
+
+
+@pytest.mark.parametrize("kind", ["postgresql", "mongodb_set"])
+async def test_a_failover_under_writers_loses_nothing_and_repeats_nothing(
+    tmp_path: Path, kind: str, request: pytest.FixtureRequest
+) -> None:
+    servers: Servers = request.getfixturevalue(kind)
+    async with whole_again(servers), Stores(tmp_path, servers.fresh(), lease=10.0) as stores:
+        leader, standby = await stores.leader("o1"), await stores.opened()
+        following = asyncio.create_task(standby.follow(Holder("o2")))
+        stores.callback(following.cancel)
+        failed_over = asyncio.Event()
+
+        async def writer(name: int) -> int:
+            count = 0
+            while not failed_over.is_set():
+                await write(leader, 1, f"{name}/{(count := count + 1)}")
+            return count
+
+        writers = asyncio.gather(*map(writer, range(4)))
+        await until(standby.last_event, "the standby follows")
+        await asyncio.to_thread(servers.kill_primary)
+        await asyncio.to_thread(servers.promote)
+        failed_over.set()
+        count = sum(await asyncio.wait_for(writers, PATIENCE))
+        assert await totals(await stores.opened()) == (count, count, count)
+        await until(lambda: standby.standing.commit == leader.standing.commit, "the standby has followed")
+        assert await standby.contents() == await leader.contents()
+        assert not following.done() and leader.meta.epoch == 1
+
+
+async def test_a_commit_whose_wait_for_the_replica_is_cancelled_is_not_believed(
+    tmp_path: Path, postgresql: PostgreSQL
+) -> None:
+    waiting = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+    async with whole_again(postgresql), Stores(tmp_path, postgresql.fresh()) as stores:
+        leader = await stores.leader("o1")
+        await asyncio.to_thread(postgresql.stop, postgresql.replica())
+        commit = asyncio.create_task(write(leader, 1))
+
+        async def visible() -> int:
+            await asyncio.to_thread(postgresql.sql, waiting)
+            return len(await leader.audit(0, 1))
+
+        await until(visible, "the primary shows the commit")
+        await until(lambda: leader.standing.outage or commit.done(), "the store counts as away")
+        assert not commit.done() and await leader.list("") == []
+        await asyncio.to_thread(postgresql.up)
+        await commit
+        assert await totals(await stores.opened()) == (1, 1, 1)
+
+
+async def lose_commits(servers: PostgreSQL, leader: Store) -> None:
+    """Five commits reach the replica, and twenty more do not."""
+    await write(leader, 5, "kept")
+    lag = "SELECT flush_lsn >= pg_current_wal_flush_lsn() FROM pg_stat_replication"
+    await until(lambda: servers.sql(lag) == "t", "the replica has followed")
+    await asyncio.to_thread(servers.stop, replica := servers.replica())
+    await write(leader, 20, "lost")
+    for step in (servers.kill_primary, lambda: servers.start(replica), servers.promote):
+        await asyncio.to_thread(step)
+
+
+async def test_what_an_asynchronous_replica_lacks_comes_again(tmp_path: Path, postgresql_async: PostgreSQL) -> None:
+    async with whole_again(postgresql_async), Stores(tmp_path, postgresql_async.fresh()) as stores:
+        leader = await stores.leader("o1")
+        await lose_commits(postgresql_async, leader)
+        await write(leader, 1)
+        assert "written again" in str(leader.standing.went_back)
+        assert await totals(await stores.opened()) == (26, 26, 26)
+
+
+async def test_a_leader_whose_commits_a_successor_never_saw_marks_the_store_as_restored(
+    tmp_path: Path, postgresql_async: PostgreSQL
+) -> None:
+    url = postgresql_async.fresh()
+    async with (
+        whole_again(postgresql_async), Stores(tmp_path, url, lease=NEVER) as frozen,
+        Stores(tmp_path, url, lease=BRISK) as others,
+    ):  # fmt: skip
+        old = await frozen.leader("o1")
+        await lose_commits(postgresql_async, old)
+        await (new := await others.opened()).follow(Holder("o2"))
+        with pytest.raises(LostError, match="has lost commit 26"):
+            await asyncio.wait_for(old.commit(None), PATIENCE)
+        assert isinstance(await new.failed(), FencedError)
+        assert await (await others.opened()).get(RESTORED) is not None
+
+
+@pytest.fixture(scope="module")
+def guarded() -> Iterator[PostgreSQL]:
+    """A server as docs/stores.md has it: TLS, a password, and a user who owns one database."""
+    with running(PostgreSQL, 1) as server:
+        data = server.data(0)
+        authority = CertificateAuthority.create(server.directory / "ca", "db")
+        authority.issue("monitor", "db1", data / "tls", hosts=["127.0.0.1"])
+        for path in (data / "tls", *(data / "tls").iterdir()):
+            shutil.chown(path, data.owner())
+        (data / "pg_hba.conf").write_text("local all all trust\nhostssl odyssey odyssey samehost scram-sha-256\n")
+        for statement in (
+            "CREATE ROLE odyssey LOGIN PASSWORD 'p@ss/ word'", "CREATE DATABASE odyssey OWNER odyssey",
+            "ALTER SYSTEM SET ssl_cert_file = 'tls/cert.pem'", "ALTER SYSTEM SET ssl_key_file = 'tls/key.pem'",
+            "ALTER SYSTEM SET ssl = on",
+        ):  # fmt: skip
+            server.sql(statement)
+        server.stop(0)
+        server.start(0)
+        yield server
+
+
+@pytest.mark.parametrize(
+    ("host", "password", "refusal"),
+    [
+        ("127.0.0.1", "p@ss/ word", None),
+        ("127.0.0.1", "wrong", "password authentication failed"),
+        ("localhost", "p@ss/ word", "does not match host name"),
+    ],
+)
+async def test_both_ends_prove_who_they_are(
+    tmp_path: Path, guarded: PostgreSQL, host: str, password: str, refusal: str | None
+) -> None:
+    (file := tmp_path / "password").touch(0o600)
+    file.write_text(f"{password}\n")
+    url = f"postgresql://odyssey@{host}:{guarded.ports[0]}/odyssey?sslrootcert={guarded.data(0)}/tls/ca.pem"
+    async with Stores(tmp_path, url, password_file=file) as stores:
+        with pytest.raises(StoreError, match=refusal) if refusal else contextlib.nullcontext():
+            await write(await stores.leader("o1"), 1)
+
+
+async def test_a_server_without_tls_is_refused_unless_the_url_allows_it(tmp_path: Path, url: str) -> None:
+    strict = url.replace("?sslmode=disable", "").replace("&tls=false", "")
+    async with Stores(tmp_path, strict, timeout=1.0) as stores:
+        with pytest.raises(StoreError, match="SSL"):
+            await stores.opened()
+
+
+@pytest.mark.parametrize(
+    ("wrong", "refusal"),
+    [
+        ("postgresql://odyssey:secret@db1/odyssey", "holds a password"),
+        ("postgresql://db1/odyssey?user=odyssey&password=secret", "holds a password"),
+        ("postgresql://db1/odyssey?colour=red", "colour"),
+        ("mongodb://db1/?replicaSet=rs0", "database"),
+        ("mysql://db1/odyssey", "must begin with"),
+    ],
+)
+async def test_a_wrong_url_is_refused_at_once(tmp_path: Path, wrong: str, refusal: str) -> None:
+    with pytest.raises(ConfigError, match=refusal) as caught:
+        await Stores(tmp_path, wrong).opened()
+    assert "secret" not in str(caught.value)
+
+
+async def test_a_password_that_others_may_read_is_refused(tmp_path: Path) -> None:
+    (file := tmp_path / "password").touch()
+    file.chmod(0o640)
+    with pytest.raises(ConfigError, match="chmod 600"):
+        await Stores(tmp_path, "postgresql://db1/odyssey", password_file=file).opened()
