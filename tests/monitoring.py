@@ -23,6 +23,7 @@ from tests.ports import free_port
 from tests.waiting import PATIENCE, until
 
 EXAMPLES = Path(__file__).resolve().parents[1] / "examples" / "monitoring"
+_SHARED_ONLY = {"odyssey_orchestrator_standbys"}  # not on SQLite; tests/integration/test_standby.py asks for it
 _VARIABLES = {"$platform": ".*", "$network": ".*", "$__rate_interval": "1m"}
 """As Grafana fills them in."""
 
@@ -94,7 +95,7 @@ def queries() -> list[str]:
     for variable in dashboard["templating"]["list"]:
         if asked := re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]):
             found.append(f'{asked[1]} and {{{asked[2]}!=""}}')
-    return found + sorted(set(re.findall(r"odyssey_\w+(?:\{.*?\})?", _example("alerts.yml", {}))))
+    return found + sorted(set(re.findall(r"odyssey_\w+(?:\{.*?\})?", _example("alerts.yml", {}))) - _SHARED_ONLY)
 
 
 async def complaints(lab: Lab) -> dict[str, str]:

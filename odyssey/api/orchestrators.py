@@ -104,11 +104,11 @@ class Orchestrators:
     async def figures(self) -> Iterable[Metric]:
         """Its metrics."""
         found = list(figures(self._store.standing, self._hub.epoch, leads=True))
+        text = "Whether the database has lost commits within the last hour."
+        found.append(GaugeMetricFamily("odyssey_store_went_back", text, self._went_back is not None))
         if self._process.shared:
             able = sum("away" not in one.said for one in self._standbys())
-            text = "Whether the database has lost commits within the last hour."
             found.append(GaugeMetricFamily("odyssey_orchestrator_standbys", "Standbys that could take over.", able))
-            found.append(GaugeMetricFamily("odyssey_store_went_back", text, self._went_back is not None))
         return found
 
     async def watch(self) -> None:

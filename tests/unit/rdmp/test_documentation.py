@@ -12,6 +12,8 @@ from rdmp.limits import Limits
 
 ROOT = Path(__file__).parents[3]
 TEXT = (ROOT / "docs/rdmp.md").read_text()
+OF_ODYSSEYD = {"not_leading", "session_ended", "store_away"}
+"""Codes that the handler gives and every client has to know."""
 
 
 def rows(heading: str) -> list[list[str]]:
@@ -50,4 +52,4 @@ def test_the_error_codes() -> None:
         r'"code": "([a-z_]+)"',
     )
     used = {code for pattern in patterns for code in re.findall(pattern, source)}
-    assert written == used
+    assert written == used | OF_ODYSSEYD
