@@ -10,6 +10,7 @@ from pathlib import Path
 
 from odyssey.audit.witness import Witness
 from odyssey.config import Config
+from odyssey.security.renewal import noted
 from odyssey.state.backup import BackupError, read, restore
 from odyssey.state.opening import make_store
 from odyssey.state.store import StoreError
@@ -29,7 +30,7 @@ async def import_file(path: Path, config: Config) -> None:
         await store.open()
         await restore(store, backup, config.cluster, config.name, 2 * (config.store.lease + config.store.timeout))
         try:
-            await Witness(config, store).imported()
+            await Witness(config, store).imported(noted(config.pki_dir).former)
         except (OSError, ValueError, StoreError) as error:
             _log.warning("the import is not signed, so other orchestrators may report a damaged audit log: %s", error)
     contents = backup.contents

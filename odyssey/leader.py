@@ -199,7 +199,7 @@ class Leader:
         config = self.config
         tokens = JoinTokens(TokenStore(self.store), config.cluster, self.issuer.pin, revoked=self.revocations)
         self.tokens = tokens if config.ca_dir else None
-        self.parts.append(Joining(self.tokens, self.orchestrators.enrolment))
+        self.parts.append(Joining(self.tokens, self.orchestrators.enrolment, lambda: self.issuer.trust.urgent))
 
     def _wire_restoring(self) -> None:
         store, view, hub, limits = self.store, self.view, self.hub, self.config.limits

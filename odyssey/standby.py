@@ -58,6 +58,7 @@ class Standby(RpcHandler):
         self._heard: Answer = {}
         self._ahead = 0  # seconds by which our clock is ahead of the leader's
         self._unreached = ""
+        self._issuer = Issuer(process.config, process.store, process.revocations)
         self._client = Client()  # the newest connection to a leader
 
     async def serve(self, stack: contextlib.AsyncExitStack) -> None:
@@ -90,9 +91,9 @@ class Standby(RpcHandler):
         """Stand by until this orchestrator leads; returns its epoch. Raises StoreError."""
         self._followed = self._store.standing.leader
         async with contextlib.AsyncExitStack() as stack:
-            issuer = Issuer(self._process.config, self._store, self._process.revocations)
-            spawn(stack, self._attend, lambda: issuer.stand_by(self._call))
-            return await self._store.follow(self._process.holder)
+            await self._issuer.refresh()
+            spawn(stack, self._attend, lambda: self._issuer.stand_by(self._call))
+            return await self._store.follow(self._process.holder, lambda: self._issuer.unfit() is None)
 
     async def record(self, epoch: int) -> None:
         """Put the takeover into the audit log and among the events. Raises StoreError."""
@@ -185,7 +186,10 @@ class Standby(RpcHandler):
         standing = self._standing()
         yield from away_alarm(standing, "this standby cannot take over")
         yield from self._process.backups.alarms()
-        if self._unreached and standing.leader is not None:
+        if (why := self._issuer.unfit()) is not None:
+            remedy = "copy the folder of the new CA here, as ca_dir; it then renews its certificate by itself"
+            yield Alarm(Severity.MAJOR, self._issuer.subject, f"this standby cannot take over: {why}", remedy)
+        elif self._unreached and standing.leader is not None:
             text = f"the leader cannot be reached from here: {self._unreached}"
             remedy = "if it lives, see that its [odysseyd] advertise is an address that others reach"
             yield Alarm(Severity.MINOR, f"orchestrator/{standing.leader.name}", text, remedy)

@@ -51,6 +51,7 @@ class Renewer:
         self._call = call
         self._enrolment = enrolment
         self._fault = ""
+        self._renewed = False
 
     async def run(self) -> None:
         """Go on for ever."""
@@ -69,8 +70,11 @@ class Renewer:
                 pause, self._fault = PAUSE_SECONDS, ""
 
     async def _round(self) -> None:
-        if self._enrolment and time.time() >= self._files.certificate().ends:
+        own, now = self._files.certificate(), time.time()
+        # One that has not begun only once: it may be our clock that is wrong.
+        if self._enrolment and (now >= own.ends or (now < own.begins and not self._renewed)):
             await renew_late(self._folder, self._enrolment)
+            self._renewed = True
         elif await self.watch(0.0 if self._fault else WAIT_SECONDS):
             await self.renew()
 

@@ -17,7 +17,7 @@ from rdmp.rpc import RpcError
 from rdmp.texts import plural, similar
 from rdmp.tls import Caller, Certificate
 
-_STOLEN = "if its key was stolen, replace the CA: odysseyctl ca rotate --now"
+_STOLEN = "if its key was stolen, replace the CA: odysseyctl ca rotate --next DIR --now"
 _REMAINS = {
     "agent": "its nodes keep serving, and it keeps the secrets that it has; if it was broken into, change those",
     "controller": f"switches know of no revocation; {_STOLEN}",

@@ -62,8 +62,9 @@ class ServiceCalls:
 class Joining:
     """Makes join tokens; without a CA nobody can join by this orchestrator."""
 
-    def __init__(self, tokens: JoinTokens | None, enrol: Callable[[], str | None]) -> None:
-        """`enrol` tells the addresses (`HOST:PORT,...`) at which tokens are accepted."""
+    def __init__(self, tokens: JoinTokens | None, enrol: Callable[[], str | None], stolen: Callable[[], bool]) -> None:
+        """`enrol` tells the addresses (`HOST:PORT,...`) at which tokens are accepted, `stolen` if the CA's key is."""
+        self._stolen = stolen
         self._tokens = tokens
         self._enrol = enrol
 
@@ -72,6 +73,8 @@ class Joining:
         """A token for one `role` and `name`, good for `ttl` seconds."""
         if self._tokens is None:
             raise RpcError("no_ca", "this orchestrator holds no CA ([odysseyd] ca_dir), so nobody can join by it")
+        if self._stolen():  # the thief's token would be written behind the commit that voids all
+            raise RpcError("refused", "nothing was done: nobody joins during `ca rotate --now`")
         role, name = asked.params["role"], asked.params["name"]
         try:
             token = await self._tokens.create(role, name, asked.params.get("ttl", DEFAULT_LIFETIME), asked.peer.subject)

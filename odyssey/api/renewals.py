@@ -48,7 +48,8 @@ class Renewals:
 
     def admit(self, caller: Caller) -> Caller:
         """The check of the hub's gate that ends the connections of a retired CA."""
-        if (shown := caller.certificate) is not None and shown.issuer in self._issuer.trust.retired:
+        shown, trust = caller.certificate, self._issuer.trust
+        if shown is not None and trust.former and not trust.vouches_for(shown):
             raise RpcError("certificate_ended", f"the CA of {shown.identity} was retired; {shown.renewal}")
         return caller
 

@@ -25,7 +25,7 @@ from odyssey.security.renewal import LOOK_SECONDS, Issuer
 from odyssey.security.trust import KEY, Held, Trust, lack
 from odyssey.state import tokens
 from odyssey.state.audit import account
-from odyssey.state.store import RESTORED, Set, Step, Store, StoreError
+from odyssey.state.store import Set, Step, Store, StoreError
 from odyssey.state.view import StateView
 from rdmp import keys
 from rdmp.events import NewEvent
@@ -36,7 +36,7 @@ from rdmp.rpc import RpcError
 from rdmp.tls import Caller, common_name, host_of
 
 URGENT_SECONDS = 5.0
-"""How long a phase of `--now` lasts at most: time for those who are connected to follow."""
+"""A phase of `--now` ends when for so long nobody has followed: a token may need minutes to sign for all."""
 
 _log = logging.getLogger(__name__)
 
@@ -57,7 +57,8 @@ class Rotation:
         self._halt = halt
         self._me = issuer.subject
         self._lock = asyncio.Lock()
-        self._entered = time.monotonic()
+        self._progressed = time.monotonic()
+        self._followed: set[str] = set()  # in this phase
 
     async def run(self) -> None:
         """Look for ever."""
@@ -66,6 +67,7 @@ class Rotation:
             try:
                 async with self._lock:
                     await self.follow()
+                    await self._remind()
                     if self._issuer.trust.next and self._halt.why() is None and await self._may_go_on():
                         await self._write(self._issuer.trust.advanced(time.time()), self._me)
             except StoreError as error:
@@ -75,16 +77,20 @@ class Rotation:
         """Bring our files, the connections and the members in line with what is trusted; first before serving."""
         before = self._issuer.trust
         await self._issuer.refresh()
-        trust = self._issuer.trust
-        if trust.next and await self._store.get(RESTORED) and self._issuer.held().trusts == [trust.next]:
-            # The backup was made during a rotation whose end our files have seen.
-            await self._write(replace(trust, phase="sign").advanced(time.time()), self._me)
-        await self._issuer.keep_own(self._renewals.successor)
         await asyncio.to_thread(self._issuer.tell_folders)
+        await self._issuer.keep_own(self._renewals.successor)
         if self._issuer.trust != before:
-            self._entered = time.monotonic()
+            self._progressed, self._followed = time.monotonic(), set()
             self._hub.review()
             self._renewals.news.tell()
+
+    async def _remind(self) -> None:
+        """Give a store that was put back what we know, for standbys that do not."""
+        found, trust = await self._store.get(KEY), self._issuer.trust
+        if trust.folders and trust.progress > Trust.parse(found.value if found else {}).progress:
+            text = f"phase {trust.phase}, which the store had forgotten"
+            deed = account(self._me, "ca.rotate", on=trust.next or trust.current, text=text)
+            await self._store.commit(Set(KEY, asdict(trust)), [deed])
 
     @answers("ca.show")
     async def status(self, _: Asked) -> Answer:
@@ -121,7 +127,12 @@ class Rotation:
                     f"no rotation is under way: make the next CA (`odysseyctl ca init --cluster {self._issuer.cluster} "
                     "--dir DIR`), copy DIR to every orchestrator, and name it with --next DIR"
                 ))  # fmt: skip
-            if not trust.present or (urgent and not trust.urgent):
+            if trust.present and urgent and not trust.urgent:
+                raise RpcError("invalid", (
+                    f"nothing was done: the thief may have a certificate of {trust.name(trust.next)} by now; make a "
+                    "further CA (`odysseyctl ca init`), and name that with --next"
+                ))  # fmt: skip
+            if not trust.present:
                 trust = replace(trust, present=self._present(asked.peer), urgent=urgent)
             without = {*trust.without, *await self._named(params.get("without", ()))}
             trust = replace(trust, without=sorted(without))
@@ -154,6 +165,8 @@ class Rotation:
                 raise CaError(f"the CA in {folder} is of the cluster {new.cluster}, not of {self._issuer.cluster}")
             if (name := common_name(new.certificate.subject)) in (*trust.retired, *map(trust.name, trust.trusted)):
                 raise CaError(f"{name} in {folder} is or was this cluster's CA; `odysseyctl ca init` makes a new one")
+            if time.time() < (begins := new.certificate.not_valid_before_utc.timestamp()):
+                raise CaError(f"the CA in {folder} begins at {rfc3339(begins)}; was it made by a wrong clock?")
             if trust.next and (trust.urgent or not urgent):
                 raise CaError(f"the rotation to {trust.name(trust.next)} has to end first: odysseyctl ca status")
             await new.signed(keys.request(keys.new_key()).encode(), "monitor", "trial")  # its key may be in a token
@@ -210,7 +223,9 @@ class Rotation:
 
     async def _may_go_on(self) -> bool:
         awaited = self._awaited(await self._members())
-        if self._issuer.trust.urgent and time.monotonic() - self._entered >= URGENT_SECONDS:
+        if followed := self._issuer.trust.present.keys() - awaited - self._followed:
+            self._progressed, self._followed = time.monotonic(), self._followed | followed
+        if self._issuer.trust.urgent and time.monotonic() - self._progressed >= URGENT_SECONDS:
             return self._me not in awaited
         return not awaited
 

@@ -27,6 +27,8 @@ class Copy:
     rows: Sequence[AuditRow]
     start: AuditHead
     marks: dict[AuditHead, str]
+    opening: frozenset[AuditRow] = frozenset()
+    """The record that is the `start`, which only another copy can prove."""
 
 
 def write_archive(path: Path, after: AuditHead, last: AuditHead, rows: Iterable[AuditRow]) -> None:
@@ -60,7 +62,8 @@ def read_copy(paths: Iterable[Path]) -> Copy:
     first = min(rows)
     # Where nothing tells the hash before the first record, that record cannot be checked: it is only the start.
     start = min([*starts, AuditHead() if first.n == 1 else AuditHead(first.n, json.loads(first.text)["hash"])])
-    return Copy(sorted(row for row in rows if row.n > start.n), start, marks)
+    later = sorted(row for row in rows if row.n > start.n)
+    return Copy(later, start, marks, frozenset(rows.difference(later)))
 
 
 def _objects(path: Path) -> Iterator[str]:

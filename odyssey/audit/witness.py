@@ -44,7 +44,7 @@ class Witness:
         self._path = config.state_dir / KEPT_FILE
         self._lock = asyncio.Lock()
         self._signed_at = -math.inf
-        self._certificate = b""
+        self._certificate = self._former = b""
         self._leads = asyncio.Event()
         self.newest = 0
         self.kept = self.seen = AuditHead()
@@ -121,8 +121,12 @@ class Witness:
             before = replace(self.statement, faults=(), since=rfc3339(time.time())) if forgive else self.statement
             await self._write(step, replace(before, head=head, archived=archived or before.archived), faults)
 
-    async def imported(self) -> None:
-        """Begin anew with a store that was replaced on purpose, and tell the other orchestrators so by a signature."""
+    async def imported(self, former: str = "") -> None:
+        """Begin anew with a store that was replaced on purpose, and tell the other orchestrators so by a signature.
+
+        The backup may be from the time of the `former` CAs (PEM).
+        """
+        self._former = former.encode()
         text = f"after an import; the signed head that was kept here: {self.kept.n} {self.kept.hash}".strip()
         self._path.unlink(missing_ok=True)
         self.kept, self.seen, self.statement = AuditHead(), AuditHead(), Statement()
@@ -168,7 +172,7 @@ class Witness:
         return (), head
 
     async def _walk(self, start: AuditHead, head: AuditHead, marks: dict[AuditHead, str]) -> Walk:
-        walk = Walk(authorities(self.trusted()), start, {head: "the store's newest", **marks})
+        walk = Walk(authorities(self.trusted() + self._former), start, {head: "the store's newest", **marks})
         while walk.head.n < head.n and (
             rows := [row for row in await self._store.audit(walk.head.n, PAGE) if row.n <= head.n]
         ):

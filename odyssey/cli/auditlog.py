@@ -85,7 +85,9 @@ class Log:
         both = Walk(self._trusted(ca), copy.start, copy.marks, copy=True)
         both.take(heapq.merge(copy.rows, self._rows(copy.start.n, newest)))
         cut = [f"the copy goes on to record {both.head.n}, the store ends at {newest}"] if both.head.n > newest else []
-        return _verdict(both, *_verdict(walk)["faults"], *cut)
+        stored = self._rows(max(0, copy.start.n - 1), copy.start.n)
+        other = [f"there are different records with the number {row.n}" for row in stored if copy.opening - {row}]
+        return _verdict(both, *_verdict(walk)["faults"], *cut, *other)
 
     def archive(self, path: Path, before: datetime | None, *, damaged: bool) -> Json:
         """Move the records up to a signed head into a new file."""

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -143,7 +143,7 @@ class CertificateAuthority:
                 if key_file.name == CA_URI_FILE and isinstance(public, ec.EllipticCurvePublicKey)
                 else serialization.load_pem_private_key(stored, password=None)
             )
-        except (ValueError, TypeError, HsmError) as error:
+        except (ValueError, TypeError, HsmError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
             raise CaError(f"{certificate_file} or {key_file} is damaged: {error}") from error
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise CaError(f"{key_file} holds no elliptic curve key")
@@ -224,7 +224,10 @@ class CertificateAuthority:
         if now >= self._certificate.not_valid_after_utc:
             raise CaError(f"the CA's own certificate expired on {self._certificate.not_valid_after_utc:%Y-%m-%d}")
         usages = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
-        identifier = self._certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        try:
+            identifier = self._certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        except x509.ExtensionNotFound as error:
+            raise CaError("the CA certificate has no key identifier: `odysseyctl ca init` did not make it") from error
         certificate = (
             _certificate(name, public_key, [x509.UniformResourceIdentifier(uri), *map(_host_name, hosts)], series)
             .issuer_name(self._certificate.subject)
@@ -252,7 +255,7 @@ def checked_request_key(csr_pem: bytes) -> ec.EllipticCurvePublicKey:
         request = x509.load_pem_x509_csr(csr_pem)
         public_key = request.public_key()
         signed = request.is_signature_valid
-    except (ValueError, TypeError, InvalidSignature) as error:
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion) as error:
         raise CaError(f"the certificate request cannot be read: {error}") from error
     if not isinstance(public_key, ec.EllipticCurvePublicKey) or not isinstance(public_key.curve, ec.SECP256R1):
         raise CaError("the certificate request has the wrong kind of key: only EC P-256 is allowed")

@@ -71,6 +71,8 @@ def _attributes(text: str, separator: str, known: tuple[str, ...]) -> dict[str, 
         if name not in known or name in found:
             raise HsmError(f"the PKCS#11 URI has {name!r} where these may stand, each once: {', '.join(known)}")
         raw = unquote_to_bytes(value)
+        if name != "id" and b"\0" in raw:
+            raise HsmError(f"the PKCS#11 URI has a NUL in {name!r}")
         found[name] = raw.hex() if name == "id" else raw.decode(errors="replace")
     return found
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import logging
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import fields
+from dataclasses import asdict
 from datetime import timedelta
 from pathlib import Path
 
@@ -28,10 +29,24 @@ from rdmp.tls import Certificate
 
 LOOK_SECONDS = 1.0
 """How often an orchestrator looks at its own files, and at a rotation."""
+NOTE_FILE = "trust.json"
+"""In `pki_dir`: the document `ca` as it was last seen here. A backup that is put back must not undo a rotation."""
 Renew = Callable[[Certificate, str], Awaitable[str]]
 """Gives the successor (PEM) of a certificate, for a request."""
 
 _log = logging.getLogger(__name__)
+
+
+def noted(pki_dir: Path) -> Trust:
+    """What `NOTE_FILE` says; empty before the first rotation."""
+    try:
+        trust = Trust.parse(json.loads((pki_dir / NOTE_FILE).read_bytes()))
+        return trust if trust.current in trust.trusted and trust.progress else Trust()
+    except FileNotFoundError:
+        return Trust()
+    except (OSError, ValueError, TypeError, AttributeError) as error:
+        _log.warning("%s cannot be used, so only the store tells which CAs are trusted: %s", pki_dir / NOTE_FILE, error)
+        return Trust()
 
 
 class Issuer:
@@ -41,6 +56,7 @@ class Issuer:
         self.cluster = config.cluster
         self.subject = f"orchestrator/{config.name}"
         self.trust = Trust()
+        self._noted = noted(config.pki_dir)
         self._config = config
         self._store = store
         self._revocations = revocations
@@ -57,19 +73,16 @@ class Issuer:
                 self.trust = Trust(authority.fingerprint, authority.pem.decode())
 
     async def refresh(self) -> None:
-        """Take `trust` from the store, or from our files if the store has never heard of our CA.
-
-        That is so before the first rotation, and after a backup was put back: it must not bring a retired CA back.
-        """
+        """Take `trust` from the store, unless our note is further; from our files if neither has heard of our CA."""
         document = await self._store.get(KEY)
-        value = {} if document is None else document.value
-        trust = Trust(**{one.name: value[one.name] for one in fields(Trust) if one.name in value})
+        known = [Trust.parse({} if document is None else document.value), self._noted]
         with contextlib.suppress(OSError, ValueError):  # there are none without TLS; who needs them tells what is wrong
             own = x509.load_pem_x509_certificate(self._files.cert.read_bytes())
             self.subject = Certificate.read(own).identity.subject
-            if keys.issuer(own, trust.bundle + trust.former) is None:
-                bundle = self._files.ca.read_text(encoding="utf-8")
-                trust = Trust(keys.issuer(own, bundle) or "", bundle)
+            bundle = self._files.ca.read_text(encoding="utf-8")
+            ours = [one for one in known if keys.issuer(own, one.bundle + one.former)]
+            known = ours or [Trust(keys.issuer(own, bundle) or "", bundle)]
+        trust = max(known, key=lambda one: one.progress)
         if trust.current and trust != self.trust:
             self.trust = trust
 
@@ -140,6 +153,12 @@ class Issuer:
             return Held("", 0.0, (), self.signs(), str(error))
         return Held(own.issuer, own.ends, list(trusts), self.signs(), self._fault)
 
+    def unfit(self) -> str | None:
+        """Why no member would take this orchestrator as its leader."""
+        if not self.trust.former or (held := self.held()).issuer not in self.trust.retired:
+            return None
+        return f"its certificate is of the retired {held.issuer}{held.fault and f'; {held.fault}'}"
+
     async def keep_own(self, renew: Renew) -> None:
         """Bring our own files up to date. What fails is logged, shown by `held`, and tried again after a pause."""
         if not self.trust.current or time.monotonic() < self._retry:
@@ -166,7 +185,11 @@ class Issuer:
             _log.info("the certificate of %s was renewed", own.identity)
 
     def tell_folders(self) -> None:
-        """Note beside each CA which ones are trusted, for the commands that work without odysseyd."""
+        """Note what is trusted: for ourselves, and beside each CA for the commands that work without odysseyd."""
+        if (trust := self.trust).folders and trust != self._noted:
+            with contextlib.suppress(OSError):  # `keep_own` fails in that folder too, and tells of it
+                write_together(self._config.pki_dir, {NOTE_FILE: (json.dumps(asdict(trust)).encode(), PUBLIC_FILE)})
+                self._noted = trust
         if self._config.ca_dir is None or not self.trust.folders:
             return
         for folder in {self._config.ca_dir, *map(Path, self.trust.folders.values())}:

@@ -57,7 +57,8 @@ class Revocations(Revoked):
         `seen` are some that it has shown: a machine whose clock is ahead may have made them.
         """
         now = time.time()
-        begun = max([now - CLOCK_SKEW.total_seconds(), *(one.begins for one in seen if not one.series)])
+        skew = CLOCK_SKEW.total_seconds()  # one that begins later still would block the name until then
+        begun = max([now - skew, *(one.begins for one in seen if not one.series and one.begins <= now + skew)])
         before = max(math.floor(begun) + 1, self.known.get(subject, {}).get("before", 0))
         told = {"subject": subject, "by": by, "reason": reason, "series": secrets.token_hex(8), "before": before}
         return [

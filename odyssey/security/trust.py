@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from functools import cached_property
-from typing import Literal
+from dataclasses import dataclass, field, fields, replace
+from functools import cached_property, lru_cache
+from typing import Any, Literal
 
 from cryptography import x509
 
@@ -43,6 +43,20 @@ class Trust:
     urgent: bool = False
     """The old key was stolen, so its signature proves nothing: only those `present` are taken along."""
 
+    @classmethod
+    def parse(cls, document: Mapping[str, Any]) -> Trust:
+        """Fields of a later release are left out."""
+        return cls(**{one.name: document[one.name] for one in fields(cls) if one.name in document})
+
+    @property
+    def progress(self) -> tuple[int, int, bool]:
+        """Rises with each phase of each rotation, so it tells an old copy from what came after it."""
+        return len(self.retired), len(self.trusted), self.phase == "sign"
+
+    def vouches_for(self, certificate: Certificate) -> bool:
+        """Whether a trusted CA signed it. Its issuer's name proves nothing: OpenSSL takes other spellings of it too."""
+        return _signed(certificate.der, self.bundle)
+
     @cached_property
     def trusted(self) -> Mapping[str, x509.Certificate]:
         """The CAs of `bundle`."""
@@ -69,6 +83,8 @@ class Trust:
         signer = self.signer(certificate.identity.role)
         if certificate.issuer not in (self.name(signer), self.name(self.next or signer)):
             return True
+        if self.trusted[signer].not_valid_before_utc.timestamp() <= now < certificate.begins:
+            return True  # it was made by a clock that was ahead
         if min(certificate.ends, now + life) >= self.trusted[signer].not_valid_after_utc.timestamp():
             return False  # a new one would end with the CA too
         share = DUE * (1 + SPREAD * (zlib.crc32(certificate.serial.encode()) / 2**31 - 1))
@@ -88,6 +104,11 @@ class Trust:
             return replace(self, phase="sign", since=now)
         former = self.former + "".join(keys.pem(one) for name, one in self.trusted.items() if name != self.next)
         return Trust(self.next, keys.pem(self.trusted[self.next]), since=now, former=former, folders=self.folders)
+
+
+@lru_cache(maxsize=16384)  # the gate asks at each call
+def _signed(der: bytes, bundle: str) -> bool:
+    return keys.issuer(x509.load_der_x509_certificate(der), bundle) is not None
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -240,10 +240,10 @@ class Store(ABC):
     async def acquire(self, holder: Holder) -> int:
         """Become the leader now; returns the epoch, higher than that of every leader before. Raises LeaseHeldError."""
 
-    async def follow(self, holder: Holder) -> int:
+    async def follow(self, holder: Holder, fit: Callable[[], bool] = lambda: True) -> int:
         """Be a standby, whose reads stay up to date, until it is time to lead; then as `acquire`. May be cancelled.
 
-        A store that only one orchestrator can use does not wait.
+        It does not lead unless it is `fit`. A store that only one orchestrator can use does not wait.
         """
         return await self.acquire(holder)
 

@@ -110,6 +110,16 @@ async def test_archives_and_store_are_one_log(orchestra: Orchestra, tmp_path: Pa
     assert "holds no audit record" in await ctl(orchestra, "audit", "verify", __file__, code=3)
 
 
+async def test_the_first_record_of_a_rotated_file_is_compared_too(orchestra: Orchestra, tmp_path: Path) -> None:
+    for host in ("h7", "h8"):
+        await ctl(orchestra, "host", "join", host)
+    lines = [json.dumps(one, sort_keys=True, separators=(",", ":")) for one in records(tmp_path / "state")[1:]]
+    (file := tmp_path / "log.1").write_text("\n".join(lines))
+    assert "unbroken" in await ctl(orchestra, "audit", "verify", file, "--with-store")
+    file.write_text("\n".join(lines).replace('"subject":"', '"subject":"not ', 1))
+    assert "records with the number 2" in await ctl(orchestra, "audit", "verify", file, "--with-store", code=1)
+
+
 async def test_a_forgery_is_an_alarm_until_the_log_is_put_away(orchestra: Orchestra, tmp_path: Path) -> None:
     await orchestra.ask("audit.sign")
     await orchestra.stop()

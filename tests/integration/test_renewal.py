@@ -7,13 +7,17 @@ import asyncio
 import contextlib
 import errno
 import shutil
+import time
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import asdict, replace
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
 
 from odyssey.config import Config
 from odyssey.daemon import running
@@ -21,7 +25,7 @@ from odyssey.security.ca import CaError, CertificateAuthority
 from odyssey.security.enrol import EnrolServer, enrol_context
 from odyssey.security.trust import KEY, Trust
 from odyssey.state.sqlite import SqliteStore
-from odyssey.state.store import RESTORED, Holder, Set
+from odyssey.state.store import Holder, Set
 from rdmp import keys
 from rdmp.client import Client
 from rdmp.endpoints import Endpoint
@@ -104,6 +108,21 @@ async def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
 
 def shown(folder: Path) -> dict[str, str]:
     return {"certificate": (folder / "cert.pem").read_text(), "csr": keys.request(keys.new_key())}
+
+
+def misspelt(site: Site, folder: Path) -> Path:
+    """Sign a certificate anew, with its CA's name in capitals: to OpenSSL that is the same name."""
+    old = keys.genuine((folder / "cert.pem").read_text(), site.old.bundle)
+    issuer = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name(old.issuer).upper())])
+    times = old.not_valid_before_utc, old.not_valid_after_utc
+    builder = x509.CertificateBuilder(issuer, old.subject, old.public_key(), 1, *times, list(old.extensions))
+    (folder / "cert.pem").write_text(keys.pem(builder.sign(keys.read_key(site.folder / "ca/ca.key"), hashes.SHA256())))
+    return folder
+
+
+def ahead() -> contextlib.AbstractContextManager[object]:
+    """Certificates that are made in this block begin in ten hours."""
+    return mock.patch("odyssey.security.ca.CLOCK_SKEW", timedelta(hours=-10))
 
 
 async def test_a_renewal_gives_a_new_key_and_keeps_names_and_connection(site: Site) -> None:
@@ -215,6 +234,8 @@ async def test_after_a_theft_the_thief_is_not_taken_along(site: Site, monkeypatc
     monkeypatch.setattr("odyssey.api.rotation.URGENT_SECONDS", 600)
     await site.agent("h1", renews=False)
     thief = await site.client(forged := site.issue("operator", "mallory"))
+    token = await thief.call("token.create", {"role": "operator", "name": "mallory"})
+    disguised = await site.client(misspelt(site, site.issue("operator", "trudy")))
     await site.ask("ca.rotate", next=site.next, now=True)
     with pytest.raises(RpcError, match="does not take"):
         await thief.call("certificate.renew", shown(forged))
@@ -223,12 +244,42 @@ async def test_after_a_theft_the_thief_is_not_taken_along(site: Site, monkeypatc
     with pytest.raises(RpcError, match="has to end first"):
         CertificateAuthority.create(site.folder / "third", "lab")
         await thief.call("ca.rotate", {"next": str(site.folder / "third"), "now": True})
-    token = await thief.call("token.create", {"role": "operator", "name": "mallory"})
+    with pytest.raises(RpcError, match="nobody joins"):
+        await thief.call("token.create", {"role": "operator", "name": "mallory"})
     with pytest.raises(EnrolmentError, match="nobody joins"):
         await enrol(site.enrolment, token["token"], "operator", "mallory", forged)
     monkeypatch.setattr("odyssey.api.rotation.URGENT_SECONDS", 0)
     await site.reaches("steady")
-    await until(lambda: not thief.connected)
+    await until(lambda: not thief.connected and not disguised.connected)
+
+
+async def test_a_ca_that_has_signed_for_anybody_is_no_refuge_from_a_thief(site: Site) -> None:
+    await site.client(site.issue("operator", "mallory"))
+    await site.ask("ca.rotate", next=site.next)
+    for named in ({}, {"next": site.next}):
+        with pytest.raises(RpcError, match="make a further CA"):
+            await site.ask("ca.rotate", now=True, **named)
+    third = CertificateAuthority.create(site.folder / "third", "lab")
+    await site.ask("ca.rotate", next=str(site.folder / "third"), now=True)
+    await until(lambda: (site.folder / "odysseyd/ca.pem").read_text() == third.bundle)
+
+
+async def test_what_a_clock_that_was_ahead_has_made_does_no_lasting_harm(site: Site) -> None:
+    await site.daemon.aclose()
+    with ahead():
+        CertificateAuthority.create(site.folder / "future", "lab")
+        for subject in ("orchestrator/odysseyd", "agent/h1", "monitor/m"):
+            site.issue(*subject.split("/"))  # type: ignore[arg-type]
+    await site.start()
+    shut_out = Renewer(site.folder / "h1", mock.AsyncMock(side_effect=OSError("it is refused")), [site.enrolment])
+    site.stack.callback(asyncio.create_task(shut_out.run()).cancel)
+    await until(lambda: site.certificate("h1").fault(time.time()) is None)
+    with pytest.raises(RpcError, match="wrong clock"):
+        await site.ask("ca.rotate", next=str(site.folder / "future"))
+    with pytest.raises(RpcError, match="begins on"):
+        await site.client(site.folder / "m")
+    await site.ask("ca.revoke", subject="monitor/m")
+    await site.client(site.issue("monitor", "m"))
 
 
 async def test_an_old_store_does_not_bring_the_retired_ca_back(site: Site) -> None:
@@ -246,20 +297,27 @@ async def test_an_old_store_does_not_bring_the_retired_ca_back(site: Site) -> No
     assert (site.folder / "odysseyd/ca.pem").read_text() == third.bundle
 
 
-async def test_a_backup_from_the_middle_of_a_rotation_does_not_either(site: Site) -> None:
+async def test_a_store_from_before_or_amid_a_rotation_is_told_how_far_that_came(site: Site) -> None:
+    slow = await site.agent("h1", renews=False)
     await site.ask("ca.rotate", next=site.next)
-    await until(lambda: (site.folder / "odysseyd/ca.pem").read_text() == site.new.bundle)
-    await site.daemon.aclose()
-    store = SqliteStore(site.config.state_dir)
-    await store.open()
-    await store.acquire(Holder("import"))
-    middle = Trust(site.old.fingerprint, site.old.bundle).begun(site.new.certificate, site.next, 0.0)
-    restored = {"time": "2027-01-01T00:00:00Z", "index": 0, "reason": "a test"}
-    await store.commit(Set(KEY, asdict(middle)), [Set(RESTORED, restored)])
-    await store.close()
-    await site.start()
+    await until(lambda: "h1" in site.hub.connected("agent"))
+    await slow.watch()
+    await slow.watch()
+    await site.reaches("sign", "agent/h1")
+    middle = asdict(Trust(site.old.fingerprint, site.old.bundle).begun(site.new.certificate, site.next, 0.0))
+    for stale, phase in ((None, "sign"), (middle, "steady")):
+        await site.daemon.aclose()
+        store = SqliteStore(site.config.state_dir)
+        await store.open()
+        await store.acquire(Holder("copy"))
+        await store.commit(Set(KEY, stale))
+        await store.close()
+        await site.start()
+        assert (await site.ask("ca.show"))["phase"] == phase
+        if stale is None:
+            await site.ask("ca.rotate", without=["h1"])
+            await until(lambda: (site.folder / "odysseyd/ca.pem").read_text() == site.new.bundle)
     assert (site.folder / "odysseyd/ca.pem").read_text() == site.new.bundle
-    assert (await site.ask("ca.show"))["phase"] == "steady"
 
 
 async def test_a_full_disk_is_an_alarm_and_holds_the_rotation(site: Site) -> None:

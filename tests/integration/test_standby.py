@@ -267,3 +267,25 @@ async def test_a_leader_that_alone_has_lost_the_database_hears_of_its_successor_
     database.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'cut'")
     await site.o2.start("leader", lease=1)
     assert await site.o1.process.wait() == FENCED
+
+
+async def test_a_standby_that_missed_a_rotation_leads_only_once_it_has_the_new_ca(site: Site) -> None:
+    CertificateAuthority.create(site.folder / "next", "lab")
+    await site.o1.start("leader")
+    await site.o1.ask("ca.rotate", next=str(site.folder / "next"))
+
+    async def rotated() -> bool:
+        return bool((await site.o1.ask("ca.show"))["former"])
+
+    await until(rotated)
+    site.o1.process.terminate()
+    await site.o1.process.wait()
+    (site.folder / "next").rename(site.folder / "elsewhere")
+    await site.o2.start("standby", lease=1.0)
+
+    async def told() -> bool:
+        return "cannot take over: its certificate is of the retired" in str(await site.o2.ask("status", alarms=True))
+
+    await until(told)
+    (site.folder / "elsewhere").rename(site.folder / "next")
+    await site.o2.shows(lambda status: status["role"] == "leader")

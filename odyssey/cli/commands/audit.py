@@ -37,7 +37,7 @@ def audit() -> None:
 @click.option("--since", callback=moment, metavar="TIME", help="Begin at this time: 10m (ago), 2h, 2026-12-17T10:00.")
 @click.option("--until", callback=moment, metavar="TIME", help="End at this time.")
 @click.option(
-    "-n", "--last", type=click.IntRange(min=0), metavar="COUNT",
+    "-n", "--last", type=click.IntRange(0, 2**53), metavar="COUNT",
     help=f"So many of the newest; 0: all (default: {SHOWN}, with --since all).",
 )  # fmt: skip
 def ls(app: App, since: datetime | None, until: datetime | None, last: int | None, **patterns: str | None) -> None:
@@ -77,6 +77,8 @@ def verify(app: App, files: tuple[Path, ...], with_store: bool, ca: Path | None)
         signed = f"signed up to {found['signed']}" if found["signed"] else "none is signed yet"
         whole = f"records {found['first']} to {found['last']} are unbroken; {signed}"
         app.out.line(whole if found["first"] else "there are no records")
+        if files and not with_store and found["last"] > found["signed"] + 1:
+            app.out.note("Anybody could have written the records after that signature; --with-store checks them.")
     end(code)
 
 

@@ -9,7 +9,7 @@ import logging
 import time
 import uuid
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 from odyssey.config import StoreSettings
@@ -147,13 +147,15 @@ class SharedStore(Store):
             raise LeaseHeldError(f"another odysseyd leads on this store{f': {leader.name}' if leader else ''}")
         return self.meta.epoch
 
-    async def follow(self, holder: Holder) -> int:
+    async def follow(self, holder: Holder, fit: Callable[[], bool] = lambda: True) -> int:
         clock, lease = asyncio.get_running_loop().time, self._settings.lease
         silence = Silence(lease, clock())
         while True:
             try:
                 silence = await self._log.availability.watch(self._listen(silence))
-                if (self._vacant(holder) or silence.left(clock()) <= 0) and await self._take_over(holder):
+                if not fit():
+                    silence = Silence(lease, clock())
+                elif (self._vacant(holder) or silence.left(clock()) <= 0) and await self._take_over(holder):
                     return self.meta.epoch
             except AwayError:
                 # The leader may be waiting for an answer of the old server, and then for a connection.

@@ -122,6 +122,12 @@ async def test_all_accept_an_import_of_an_older_log_but_only_once(site: Site) ->
     assert "head 9 (" in await site.faults()
 
 
+async def test_a_backup_from_the_time_of_a_former_ca_is_no_forgery(site: Site) -> None:
+    former, site.authority = site.authority.bundle, CertificateAuthority.create(site.folder / "next", "lab")
+    await site.witness("o2").imported(former)
+    assert await site.faults() == ""
+
+
 async def test_a_standby_remembers_records_that_are_not_signed_yet(site: Site) -> None:
     await site.write(2)
     standby = site.witness("o2")
