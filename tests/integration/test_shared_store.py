@@ -24,6 +24,7 @@ from rdmp.events import NewEvent
 from rdmp.settings import ConfigError
 from tests.databases import running
 from tests.integration.stores import Stores
+from tests.ports import free_port
 from tests.waiting import PATIENCE, until
 
 NEVER = 3600.0
@@ -137,6 +138,36 @@ async def test_a_commit_whose_wait_for_the_replica_is_cancelled_is_not_believed(
         await asyncio.to_thread(postgresql.up)
         await commit
         assert await totals(await stores.opened()) == (1, 1, 1)
+
+
+async def test_a_disk_with_room_for_signs_of_life_only_is_an_outage(
+    tmp_path: Path, postgresql: PostgreSQL
+) -> None:
+    full = """
+        CREATE FUNCTION no_room() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
+        CREATE TRIGGER no_room BEFORE INSERT ON odyssey_entry FOR EACH ROW WHEN (NEW.body LIKE '%documents%')
+        EXECUTE FUNCTION no_room()"""
+    async with Stores(tmp_path, postgresql.create("tight"), lease=BRISK) as stores:
+        leader = await stores.leader("o1")
+        await asyncio.to_thread(postgresql.sql, full, "tight")
+        commit = asyncio.create_task(write(leader, 1))
+        outage = await until(lambda: leader.standing.outage, "the store counts as away")
+        then = leader.standing.commit or 0
+        await until(lambda: (leader.standing.commit or 0) > then + 2, "signs of life")
+        assert "disk_full" in outage.reason and leader.standing.outage == outage and not commit.done()
+        await asyncio.to_thread(postgresql.sql, "DROP FUNCTION no_room CASCADE", "tight")
+        await commit
+        assert (leader.standing.outage, await totals(leader)) == (None, (1, 1, 1))
+
+
+async def test_each_server_that_cannot_be_used_is_named_with_its_reason(tmp_path: Path, postgresql: PostgreSQL) -> None:
+    closed, replica = free_port(), postgresql.ports[postgresql.replica()]
+    url = f"postgresql://postgres@127.0.0.1:{closed},127.0.0.1:{replica}/postgres?sslmode=disable"
+    async with Stores(tmp_path, url) as stores:
+        with pytest.raises(StoreError) as caught:
+            await stores.opened()
+    said = f"PostgreSQL: 127.0.0.1:{closed}: Connection refused; 127.0.0.1:{replica}: session is read-only"
+    assert str(caught.value) == said
 
 
 async def lose_commits(servers: PostgreSQL, leader: Store) -> None:

@@ -22,7 +22,11 @@ class AwayError(StoreError):
 
 
 class RefusedError(AwayError):
-    """The database has answered that it did not write this: it has no room, or it is too large."""
+    """The database has answered that it did not write this."""
+
+
+class FullError(RefusedError):
+    """It has no room: the same will be written once there is some, and something smaller may fit meanwhile."""
 
 
 class Position(NamedTuple):

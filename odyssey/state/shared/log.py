@@ -147,15 +147,16 @@ class Log:
 
     # Writing
 
-    async def write(self, body: str) -> None:
+    async def write(self, body: str, *, telling: bool = True) -> None:
         """Append an entry, for as long as that takes, and apply it once it is durable.
 
+        Unless it is `telling`, its success ends no outage.
         Raises OvertakenError, or RefusedError if it is certain that it was not written.
         """
         owed, doubt = [Entry.after(self.position, body)], False
         while True:
             try:
-                await self.availability.watch(self._append(owed))
+                await (self.availability.watch(self._append(owed)) if telling else self._append(owed))
                 break
             except AwayError as error:
                 if isinstance(error, RefusedError) and not doubt and len(owed) == 1:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -15,7 +16,7 @@ from psycopg.conninfo import conninfo_to_dict
 from psycopg.errors import DataError, Diagnostic, DiskFull, OutOfMemory, ProgramLimitExceeded
 
 from odyssey.state.chain import AuditRow
-from odyssey.state.shared.database import BULK, AwayError, Database, Entry, Position, RefusedError
+from odyssey.state.shared.database import BULK, AwayError, Database, Entry, FullError, Position, RefusedError
 
 Rows = list[tuple[Any, ...]]
 _DEFAULTS = {
@@ -125,14 +126,20 @@ class _Connection:
 def _translated(error: Exception) -> AwayError:
     text = str(error)
     if isinstance(error, psycopg.Error):
-        text = error.diag.message_primary or text.rpartition("All failures were:")[2]
+        text = error.diag.message_primary or _each_server(text) or text
     text = f"PostgreSQL: {' '.join(text.split())}"
     if isinstance(error, psycopg.errors.LockNotAvailable):
         return AwayError(f"{text}: an earlier commit waits for a synchronous replica, or somebody locks odyssey_head")
     refusals = (DiskFull, OutOfMemory, ProgramLimitExceeded, DataError)
     # A server that panics over its write-ahead log may find the commit there when it is back.
     certain = isinstance(error, refusals) and error.diag.severity_nonlocalized in ("ERROR", None)
-    return RefusedError(text) if certain else AwayError(text)
+    return (FullError if isinstance(error, DiskFull) else RefusedError)(text) if certain else AwayError(text)
+
+
+def _each_server(text: str) -> str:
+    """Why each of several servers could not be used, without libpq's repetitions."""
+    found = re.findall(r"^- host: '(.*?)', port: '?(\w+)'?, hostaddr: \S+: (?:.*failed: )?(.*)", text, re.MULTILINE)
+    return "; ".join(f"{host}{'' if port == 'None' else f':{port}'}: {why}" for host, port, why in found)
 
 
 class Postgres(Database):

@@ -15,10 +15,10 @@ from dataclasses import dataclass, field, replace
 from odyssey.config import StoreSettings
 from odyssey.state.audit import account
 from odyssey.state.chain import AuditHead, AuditRow
-from odyssey.state.shared.database import AwayError, Database, RefusedError
+from odyssey.state.shared.database import AwayError, Database, FullError, RefusedError
 from odyssey.state.shared.lease import Silence
 from odyssey.state.shared.log import AWAY_AFTER, Log, OvertakenError
-from odyssey.state.shared.replica import BODY_SIZE, Draft, Forget, Lead, LogStep, Replica
+from odyssey.state.shared.replica import BODY_SIZE, EMPTY, Draft, Forget, Lead, LogStep, Replica
 from odyssey.state.store import (
     EPOCH_LEAP,
     RESTORED,
@@ -277,6 +277,13 @@ class SharedStore(Store):
                 break
         try:
             await self._log.write(draft.body())
+        except FullError:
+            # The commits wait as in any outage: refused, they would leave calls half recorded. But a takeover is small
+            # and may still fit, so the signs of life go on.
+            await asyncio.sleep(self._settings.lease / 5)
+            with contextlib.suppress(RefusedError):
+                await self._log.write(EMPTY, telling=False)
+            return
         except RefusedError as error:
             outcomes = [error] * len(outcomes)
         for outcome in outcomes:  # a lost compare-and-set too is told only now that the winner is durable

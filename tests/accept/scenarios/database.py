@@ -194,10 +194,11 @@ class DiskFull(StateScenario):
                     await plane.ctl(*question)
                 await asyncio.sleep(LEASE)
             filler.unlink()
+            await asyncio.to_thread(plane.database.up)  # a replica ends when it has no room
             plane.measured["back_seconds"] = await store_is(plane, away=False)
             result = await last
             plane.measured["the call that met it"] = result.reason() if result.code else "done"
-            plane.check(not result.code or NO_ROOM in result.err, f"the call that met it: {result.reason()}")
+            plane.check(not result.code, f"the call that met it: {result.reason()}")
             await plane.ctl("network", "scale", "shop/app", "5")
             for result in refused:
                 await all_or_nothing(plane, result)

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from odyssey.state.chain import AuditRow
-from odyssey.state.shared.database import AwayError, Database, Entry, Position, RefusedError
+from odyssey.state.shared.database import AwayError, Database, Entry, FullError, Position, RefusedError
 from tests.simulation.kernel import Kernel, Process
 
 TIMEOUT = 1.0
@@ -61,7 +61,7 @@ class Server:
     def write(self, change: Callable[[Tables], Tables | None], answer: Answer) -> None:
         """Answer whether `change` gave new tables."""
         if self.kernel.now < self.full_until:
-            answer(RefusedError("no space left on device"))
+            answer(self.kernel.rng.choice((FullError, RefusedError))("no room"))
         elif (changed := change(self.primary)) is None:
             answer(False)
         else:
