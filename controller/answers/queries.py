@@ -68,7 +68,8 @@ class Queries:
             case "cabling":
                 return self.cabling(params.get("hosts", {}))
             case "heard":
-                return {"heard": await heard(self._switches, self._switches.target.intent, params["host"])}
+                found, unasked = await heard(self._switches, self._switches.target.intent, params["host"])
+                return {"heard": found, "unasked": unasked}
             case "probe":
                 return await self._probes.run(params, progress)
         return await self._views[method](params)

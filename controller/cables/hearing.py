@@ -24,22 +24,26 @@ ICMP, ECHO_REQUEST = 1, 8
 SMALLEST_FRAME = 60  # bytes, without the check sum
 
 
-async def heard(switches: Switches, intent: Intent, host: str) -> bool | None:
-    """Tell whether the host's ports receive anything; None if its switches or nodes cannot be asked."""
+async def heard(switches: Switches, intent: Intent, host: str) -> tuple[bool | None, list[str]]:
+    """Tell whether the host's ports receive anything; None if its switches or nodes cannot be asked.
+
+    With it the switches that did not tell: a node answers by the cable that it prefers, so they may have the answer.
+    """
     inventory = intent.inventory
     nodes = [binding for binding in intent.bindings.values() if binding.host == host][:ASKED]
     if inventory is None or host not in inventory.hosts or not nodes:
-        return None
+        return None, []
     ports = {port for port in inventory.hosts[host].ports if switches.connection(port.switch) is not None}
-    before = await _received(switches, ports)
+    before = after = await _received(switches, ports)
     for _ in range(ROUNDS):
         for switch, packets in _questions(intent, inventory, nodes, ports).items():
             await _send(switches, switch, packets)
         await asyncio.sleep(PAUSE)
         after = await _received(switches, ports)
         if any(after[port] != before[port] for port in before.keys() & after.keys()):
-            return True
-    return False if before else None
+            return True, []
+    uncounted = set(inventory.hosts[host].ports) - (before.keys() & after.keys())
+    return False if before else None, sorted({port.switch for port in uncounted})
 
 
 def _questions(

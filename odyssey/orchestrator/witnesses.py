@@ -43,7 +43,7 @@ class Witnesses:
     def __init__(self, view: StateView, questions: Questions, hub: Hub, changed: Callable[[], None]) -> None:
         """`changed` is called when a witness tells something after it was asked."""
         self._changed = changed
-        self._deaf: set[str] = set()
+        self._deaf: dict[str, Sequence[str]] = {}  # with the switches that could not be asked
         self._listening: asyncio.Task[None] | None = None
         self._view = view
         self._questions = questions
@@ -102,7 +102,7 @@ class Witnesses:
         needed.update(name for record in self._view.unfinished() for name in record.awaited())
         silent = self.silent() & needed
         suspects = silent | (self._unanswered.keys() & needed)
-        self._deaf &= suspects
+        self._deaf = {host: unasked for host, unasked in self._deaf.items() if host in suspects}
         now = asyncio.get_running_loop().time()
         if not (suspects or self._cut or now >= self._next_look):
             return {}
@@ -113,7 +113,8 @@ class Witnesses:
         self._cut = {host: (self._cut.get(host, (now,))[0], reason) for host, reason in cut.items()}
         if asked := [host for host in suspects if not sight.cut(host)]:
             self._listen(asked)
-        return lost_hosts(sight, silent, self._deaf)
+        deaf = [host for host, unasked in self._deaf.items() if all(map(sight.is_off, unasked))]
+        return lost_hosts(sight, silent, deaf)
 
     def cut(self) -> Mapping[str, str]:
         """The hosts that nobody reaches, whether or not their agent answers, and how that is known."""
@@ -130,12 +131,11 @@ class Witnesses:
             self._listening = asyncio.create_task(self._hear(hosts), name="listening to silent hosts")
 
     async def _hear(self, hosts: Sequence[str]) -> None:
-        async def heard(host: str) -> bool | None:
-            answer = await self._questions.try_ask(CONTROLLER, "heard", {"host": host}, HEAR_SECONDS)
-            return None if answer is None else answer["heard"]
+        async def heard(host: str) -> Mapping[str, Any]:
+            return await self._questions.try_ask(CONTROLLER, "heard", {"host": host}, HEAR_SECONDS) or {}
 
         told = await each(hosts, heard)
-        self._deaf = {host for host, is_heard in told.items() if is_heard is False}
+        self._deaf = {host: one.get("unasked", ()) for host, one in told.items() if one.get("heard") is False}
         self._changed()
 
     async def _look(self) -> Sight | None:

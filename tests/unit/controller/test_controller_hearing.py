@@ -40,7 +40,7 @@ def _no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def ask(channels: dict[str, FakeSwitch], host: str = "h1") -> bool | None:
     intent = samples.compiled(samples.shop()).intent
-    return await hearing.heard(cast(Switches, Connected(channels)), intent, host)
+    return (await hearing.heard(cast(Switches, Connected(channels)), intent, host))[0]
 
 
 async def test_a_host_from_which_nothing_comes_is_deaf_after_three_questions() -> None:
@@ -68,3 +68,9 @@ async def test_one_packet_proves_that_somebody_is_there(monkeypatch: pytest.Monk
 async def test_where_nobody_can_be_asked_nobody_knows() -> None:
     assert await ask({}) is None
     assert await ask({"sw1": FakeSwitch(1)}, "h9") is None
+
+
+async def test_a_switch_that_may_have_the_answer_and_is_away_is_named() -> None:
+    switch, intent = FakeSwitch(1), samples.compiled(samples.shop()).intent
+    switch.counted = {1: NOTHING}
+    assert await hearing.heard(cast(Switches, Connected({"sw2": switch})), intent, "h1") == (False, ["sw1"])

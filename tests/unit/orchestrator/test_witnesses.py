@@ -34,6 +34,7 @@ class Script:
         self.silent: set[str] = set()
         self.down: Any = ()
         self.heard = True
+        self.unasked: list[str] = []
         self.mute = False
         self.counts: dict[str, Any] = {}
         self.dropped: list[str] = []
@@ -56,7 +57,9 @@ class Script:
     async def try_ask(self, name: str, method: str, params: Any, _seconds: float | None = None) -> Any:
         if method == "fabric":
             return None if self.mute else samples.report(down=self.down)
-        return {"heard": self.heard} if method == "heard" else {one: self.counts[one] for one in params["nodes"]}
+        if method == "heard":
+            return {"heard": self.heard, "unasked": self.unasked}
+        return {one: self.counts[one] for one in params["nodes"]}
 
 
 @pytest.fixture
@@ -94,6 +97,14 @@ async def test_a_host_with_a_carrier_is_lost_when_nothing_comes_from_it(script: 
     await asyncio.sleep(0.01)
     assert "nothing comes from it" in (await found.lost())["h2"]
     script.connected.add("h2")
+    assert await found.lost() == {}
+
+
+async def test_a_switch_that_only_reconnects_makes_no_host_deaf(script: Script) -> None:
+    found = asking(script)
+    script.connected, script.heard, script.unasked = {"h1", "h3"}, False, ["sw1"]
+    await found.lost()
+    await asyncio.sleep(0.01)
     assert await found.lost() == {}
 
 
