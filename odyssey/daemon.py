@@ -24,7 +24,7 @@ from odyssey.process import Process, spawn
 from odyssey.security.ca import CaError, CertificateAuthority
 from odyssey.security.revocation import Revocations
 from odyssey.standby import Standby
-from odyssey.state.opening import make_store
+from odyssey.state.opening import make_store, require_own
 from odyssey.state.store import FencedError, LeaseHeldError, LostError, StoreError, StoreUnusableError
 from rdmp import daemon
 from rdmp.certificates import OwnCertificate
@@ -155,6 +155,7 @@ async def _could_lead(config: Config) -> None:
 async def _equip(process: Process, stack: contextlib.AsyncExitStack) -> None:
     """Start what leader and standby have alike; the store is open."""
     config = process.config
+    await require_own(process.store, config.cluster)
     process.parts.append(Export(process.store, config.cluster))
     spawn(stack, process.backups.run, process.witness.run)
     process.metrics.append(process.backups.figures)

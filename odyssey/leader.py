@@ -57,6 +57,7 @@ from odyssey.state.backup import require_whole
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.eventlog import StoreEventLog
 from odyssey.state.migrations import migrate
+from odyssey.state.opening import require_own
 from odyssey.state.retention import Retention
 from odyssey.state.tokens import TokenStore
 from odyssey.state.view import StateView
@@ -123,6 +124,7 @@ class Leader:
     async def _load(self) -> None:
         require_whole(self.store)
         await migrate(self.store, self.process.backups, self.config.name)
+        await require_own(self.store, self.config.cluster, claim=True)
         await self.decisions.load()
         await self.issuer.open()
         await self.revocations.load()

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import functools
 import itertools
+import logging
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass, field
 from typing import Any
@@ -20,6 +21,7 @@ from odyssey.state.backups import Backups
 from odyssey.state.store import Holder, Store, StoreError
 from rdmp.metrics_server import Ask, Post
 
+_log = logging.getLogger("odysseyd")
 Work = Callable[[], Coroutine[Any, Any, None]]
 
 
@@ -64,4 +66,12 @@ class Process:
 def spawn(stack: contextlib.AsyncExitStack, *works: Work) -> None:
     """Run loops until `stack` is closed."""
     for work in works:
-        stack.callback(asyncio.create_task(work()).cancel)
+        task = asyncio.create_task(work())
+        task.add_done_callback(_tell_failure)
+        stack.callback(task.cancel)
+
+
+def _tell_failure(task: asyncio.Task[None]) -> None:
+    """The stack holds the task, so asyncio would never tell."""
+    if not task.cancelled() and (error := task.exception()) is not None:
+        _log.error("a loop has ended, and only a restart brings it back: %r", task.get_coro(), exc_info=error)

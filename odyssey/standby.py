@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import shutil
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
@@ -19,6 +20,7 @@ from odyssey.api.roles import AccessRole, Permission, authorise
 from odyssey.api.standing import away_alarm, figures, own_status, row
 from odyssey.holder import enrol_address
 from odyssey.model.alarm import Alarm, Severity
+from odyssey.model.alarms import disk_alarm
 from odyssey.process import Process, spawn
 from odyssey.security.renewal import Issuer
 from odyssey.state.audit import account
@@ -150,7 +152,7 @@ class Standby(RpcHandler):
         me, standing, sent = self._process.holder, self._standing(), time.time()
         said = {
             "name": me.name, "address": me.address, "enrol": enrol_address(self._process.config),
-            "release": __version__, "commit": standing.commit or 0, "time": sent,
+            "release": __version__, "commit": standing.commit or 0, "time": sent, "disk": self._disk(),
         }  # fmt: skip
         if standing.outage is not None:
             said["away"] = clip(standing.outage.reason)
@@ -165,7 +167,18 @@ class Standby(RpcHandler):
         if time.time() - sent < REPORT_SECONDS:  # a late answer tells nothing of clocks
             self._ahead = int(sent - heard["time"])
 
+    def _disk(self) -> Answer:
+        folder = self._process.config.state_dir
+        return {"path": str(folder), "free": shutil.disk_usage(folder).free}
+
     # At the socket
+
+    @answers("alarm.list")
+    async def alarms(self, asked: Asked) -> Answer:
+        """What is wrong with this standby, for whoever watches its machine."""
+        if asked.params.get("platform"):
+            raise self._refusal()
+        return await self.status(replace(asked, params={"alarms": True}))
 
     @answers("status")
     async def status(self, asked: Asked) -> Answer:
@@ -184,7 +197,8 @@ class Standby(RpcHandler):
 
     def _alarms(self) -> Iterator[Alarm]:
         standing = self._standing()
-        yield from away_alarm(standing, "this standby cannot take over")
+        yield from away_alarm(standing, "this standby cannot take over", opened=not self._unopened)
+        yield from disk_alarm(self._process.holder.name, self._disk())
         yield from self._process.backups.alarms()
         if (why := self._issuer.unfit()) is not None:
             remedy = "copy the folder of the new CA here, as ca_dir; it then renews its certificate by itself"

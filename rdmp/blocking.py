@@ -51,7 +51,7 @@ from rdmp.messages import (
 )
 from rdmp.messages import parse as parse_message
 from rdmp.rpc import PeerAbsent, RpcError, RpcTimeout
-from rdmp.tls import Identity, IdentityError, TlsFiles, peer_identity
+from rdmp.tls import Identity, IdentityError, TlsFiles, foreign_ca, peer_identity
 
 if TYPE_CHECKING:
     import ssl
@@ -321,7 +321,12 @@ class BlockingClient(jsocket.JsonClient):
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context is None:
             return plain
-        secure = context.wrap_socket(plain)
+        try:
+            secure = context.wrap_socket(plain)
+        except OSError as error:
+            if (why := foreign_ca(error, me)) is None:
+                raise
+            raise _Refused("wrong_server", f"{where}: {why}") from error
         try:
             server = peer_identity(secure)
             if server.role != "orchestrator" or server.cluster != me.cluster:

@@ -13,7 +13,7 @@ from rdmp.limits import Limits
 from rdmp.messages import PROTOCOL_OLDEST, PROTOCOL_VERSION, Error, Hello, Message, Welcome, told_limits
 from rdmp.rpc import PeerAbsent, RpcError
 from rdmp.session import Origin, Session, SessionOwner
-from rdmp.tls import Identity, IdentityError, TlsFiles, peer_identity
+from rdmp.tls import Identity, IdentityError, TlsFiles, foreign_ca, peer_identity
 from rdmp.tuning import small_buffers
 
 BOOT = uuid.uuid4().hex
@@ -54,7 +54,8 @@ class Dialler(SessionOwner):
             raise PeerAbsent("peer_absent", f"{self.endpoint}: no welcome in time") from None
         except OSError as error:
             session.close(str(error))
-            raise PeerAbsent("peer_absent", f"{self.endpoint}: cannot connect: {error}") from error
+            why = foreign_ca(error, self.me) or f"cannot connect: {error}"
+            raise PeerAbsent("peer_absent", f"{self.endpoint}: {why}") from error
         except BaseException:
             session.close("given up")
             raise

@@ -20,6 +20,9 @@ class Fence:
         """Sees the hello of each participant; only whoever keeps the log can judge more than the epoch."""
         self.unanswered: set[str] = set()
         """Participants whose inquiries have to wait."""
+        self.risen: dict[str, int] = {}
+        """Participants that have come with an epoch which only a successor of ours can have given them."""
+        self._first: dict[str, int] = {}  # while suspended it is no news that they are ahead, only that they rise
         self._announce = announce
         self._clock = clock
         self._refused: dict[str, tuple[float, int]] = {}  # when each came last, and the epoch it has seen
@@ -29,6 +32,11 @@ class Fence:
         stale = "stale_epoch", f"epoch {hello.epoch} was seen; this orchestrator has {epoch} and leads no more"
         if not ROLES[hello.role].participates:  # what a caller says of epochs proves nothing
             return stale if hello.epoch > epoch else None
+        first = self._first.setdefault(hello.name, hello.epoch)
+        if hello.epoch > max(epoch, first if self.suspended else 0):
+            self.risen[hello.name] = hello.epoch
+        else:
+            self.risen.pop(hello.name, None)
         if self.suspended or not (self.is_ahead(hello) or hello.epoch > epoch):
             self._refused.pop(hello.name, None)
             return None

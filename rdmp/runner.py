@@ -217,8 +217,11 @@ class ParticipantRunner:
         fields = ("id", "seq", "epoch", "operation", "done")
         entries = [{"phase": one.phase.value} | {it: getattr(one, it) for it in fields} for one in self._core.entries()]
         documents = {key: value for key, value in state.items() if not key.startswith(without)}
-        revoked = list(self.revoked.known.values())
-        text = json.dumps({"epoch": self.epoch(), "documents": documents, "transactions": entries, "revoked": revoked})
+        text = json.dumps({
+            "epoch": self.epoch(), "documents": documents, "transactions": entries,
+            "revoked": list(self.revoked.known.values()),
+            "leaders": [str(link.endpoint) for link in self._links if link.session and not link.session.overdue],
+        })  # fmt: skip
         for start in range(0, len(text), _PIECE):
             await progress({"text": text[start : start + _PIECE]})
         return {}
@@ -395,6 +398,7 @@ class _Link(Dialler):
         super().__init__(endpoint, tls, me, limits)
         self._runner = runner
         self._name = ""
+        self.session: Session | None = None
         self._lost = asyncio.Event()
 
     async def keep(self) -> None:
@@ -429,13 +433,14 @@ class _Link(Dialler):
         return self._runner.completed(hello)
 
     def welcomed(self, session: Session, welcome: Welcome) -> None:
-        self._name = welcome.name
+        self._name, self.session = welcome.name, session
         self._runner.welcomed(session, welcome)
 
     def received(self, session: Session, message: Message) -> None:
         self._runner.received(self._name, message)
 
     def lost(self, session: Session, reason: str) -> None:
+        self.session = None
         self._runner.lost(self._name, session, reason)
         self._lost.set()
 

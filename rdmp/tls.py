@@ -27,6 +27,7 @@ WARN_DAYS = (3, 14, 30)
 """So many days before a certificate ends it is told, each time more urgently."""
 OVERDUE = 0.8
 """Of its life: a daemon has renewed its certificate by then, so nothing is told before."""
+_UNKNOWN_CA = (7, 19, 20)  # X509_V_ERR_: CERT_SIGNATURE_FAILURE, SELF_SIGNED_CERT_IN_CHAIN, UNABLE_TO_GET_ISSUER...
 BACKDATED = 3600.0
 """Seconds by which a certificate begins before it was made, for clocks that lag."""
 NO_CHECK_TIME = 0x200000
@@ -169,6 +170,14 @@ def host_of(address: str) -> str:
 def common_name(name: x509.Name) -> str:
     """Return the common name of a subject or an issuer."""
     return "".join(str(one.value) for one in name if one.rfc4514_attribute_name == "CN")
+
+
+def foreign_ca(error: OSError, me: Identity) -> str | None:
+    """Return what to do if a handshake failed because the server's CA is not ours."""
+    if getattr(error, "verify_code", None) not in _UNKNOWN_CA:
+        return None
+    remedy = how_to_get(me.role, me.name)
+    return f"its certificate is of another CA than ours: is it another cluster? After a rotation of the CA, {remedy}"
 
 
 def how_to_get(role: str, name: str = "NAME", folder: str = "DIR") -> str:

@@ -15,7 +15,10 @@ from odyssey.api.method import Answer, Asked, Params, answers
 from odyssey.api.standing import away_alarm, figures, own_status, row
 from odyssey.holder import enrol_address
 from odyssey.model.alarm import Alarm, Severity
+from odyssey.model.alarms import disk_alarm
+from odyssey.model.naming import is_controller
 from odyssey.process import Process
+from odyssey.state.decisions import STATE
 from odyssey.state.store import FencedError, Holder, Outage
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
@@ -94,6 +97,7 @@ class Orchestrators:
             if "away" in one.said and standing.outage is None:
                 text = f"it cannot take over, for it does not reach the store: {one.said['away']}"
                 yield Alarm(Severity.MAJOR, subject, text, "look at its way to the database, and at its [store] url")
+            yield from disk_alarm(one.said["name"], one.said.get("disk", {}))
             if "backupFails" in one.said:
                 text = f"{one.said['name']} writes no backup: {one.said['backupFails']}"
                 yield Alarm(Severity.MINOR, subject, text, "remove that cause; it is tried again every minute")
@@ -117,7 +121,7 @@ class Orchestrators:
         while True:
             standing = self._store.standing
             if standing.outage is not None:
-                self._while_away()
+                await self._while_away()
             elif outage is not None:
                 seconds = round(time.time() - outage.since, 1)
                 self._hub.announce("store.returned", {"seconds": seconds, "reason": outage.reason})
@@ -129,13 +133,17 @@ class Orchestrators:
             outage = standing.outage
             await asyncio.sleep(LOOK_SECONDS)
 
-    def _while_away(self) -> None:
+    async def _while_away(self) -> None:
         self._hub.changed()  # who waits for a participant is otherwise woken when its event has been stored
         # A leader that alone is cut off from the database would refuse clients for ever that its successor could serve.
-        # Only now is a participant believed: otherwise the store knows better.
-        fenced = {name: epoch for name, epoch in self._hub.fenced().items() if epoch > self._hub.epoch}
-        if fenced and not self._process.overtaken.done():
-            name, epoch = min(fenced.items())
+        # Only now are participants believed, for otherwise the store knows better; and no host alone is.
+        risen = {name: epoch for name, epoch in self._hub.fence.risen.items() if epoch > self._hub.epoch}
+        if not risen or self._process.overtaken.done():
+            return
+        inventory = await self._store.get(f"{STATE}inventory")
+        hosts = inventory.value["hosts"] if inventory else risen
+        if any(map(is_controller, risen)) or 2 * len(risen.keys() & hosts) > len(hosts):
+            name, epoch = min(risen.items())
             self._process.overtaken.set_result(FencedError(f"{name} obeys another orchestrator, under epoch {epoch}"))
 
     def _tell_went_back(self, name: str, text: str) -> None:

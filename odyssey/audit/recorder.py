@@ -26,6 +26,7 @@ PAUSE_SECONDS = 0.2
 """Between two commits, so that a flood does not take the disk from others."""
 RETRY_SECONDS = 2.0
 _MOST_WAITING = 50_000
+_BATCH = 250
 _OTHERS = "others"
 _KINDS = 16
 """Pairs of service and code that are counted by name for each source."""
@@ -143,15 +144,15 @@ class Recorder:
 
     async def flush(self) -> None:
         """Write what waits. Raises StoreError, and keeps it then."""
-        steps, self._waiting = self._waiting, []
         self._news.clear()
-        try:
-            if steps:
+        for _ in range(0, len(self._waiting), _BATCH):
+            steps, self._waiting = self._waiting[:_BATCH], self._waiting[_BATCH:]
+            try:
                 await self._store.commit(None, steps)
-        except StoreError:
-            self._waiting[:0] = steps
-            self._news.set()
-            raise
+            except StoreError:
+                self._waiting[:0] = steps
+                self._news.set()
+                raise
 
 
 def _result(error: RpcError) -> Result:

@@ -434,14 +434,17 @@ def _certificates(sight: Sight) -> Iterator[Alarm]:
 
 
 def _disks(sight: Sight) -> Iterator[Alarm]:
-    """A daemon that cannot write its journal ends."""
     for name, vitals in sight.vitals.items():
-        disk = part(vitals, "disk")
-        if disk and disk["free"] < LOW_DISK:
-            severity = Severity.CRITICAL if disk["free"] < FULL_DISK else Severity.MAJOR
-            full = "nearly full" if disk["free"] >> 20 else "full"
-            text = f"the disk of {name} is {full}: {disk['free'] >> 20} MiB are free in {disk['path']}"
-            yield Alarm(severity, f"disk/{name}", text, f"make room there: df -h {disk['path']}")
+        yield from disk_alarm(name, part(vitals, "disk"))
+
+
+def disk_alarm(name: str, disk: Json) -> Iterator[Alarm]:
+    """A daemon that cannot write its journal ends. `disk` is as in its vitals, or empty."""
+    if disk and disk["free"] < LOW_DISK:
+        severity = Severity.CRITICAL if disk["free"] < FULL_DISK else Severity.MAJOR
+        full = "nearly full" if disk["free"] >> 20 else "full"
+        text = f"the disk of {name} is {full}: {disk['free'] >> 20} MiB are free in {disk['path']}"
+        yield Alarm(severity, f"disk/{name}", text, f"make room there: df -h {disk['path']}")
 
 
 # Words

@@ -28,6 +28,7 @@ from odyssey.orchestrator.steps import STALE_SECONDS
 from odyssey.orchestrator.witnesses import Witnesses
 from odyssey.planning.goals import StartGoal, TaskGoal, WithdrawGoal
 from odyssey.planning.steps import Fetch
+from odyssey.state.store import StoreError
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
@@ -104,11 +105,16 @@ class Decider:
             listening.cancel()
 
     async def _listen(self) -> None:
-        async for event in self._hub.follow(TOPICS):
-            if event.topic == "switch.port":
-                self._hosts.look_again()
-            if event.topic not in _ADMISSION:
-                self._news.set()
+        while True:
+            try:
+                async for event in self._hub.follow(TOPICS):
+                    if event.topic == "switch.port":
+                        self._hosts.look_again()
+                    if event.topic not in _ADMISSION:
+                        self._news.set()
+            except StoreError as error:
+                _log.warning("events cannot be read, so it is looked every %g s only: %s", self._interval, error)
+            await asyncio.sleep(self._interval)
 
     async def once(self) -> None:
         """Look once, and begin what is wanted."""

@@ -41,6 +41,11 @@ async def journal_of(hub: Hub, name: str) -> Member:
 
 def _member(role: str, told: Any, secrets: Any) -> Member:
     schemas.check("journal", told)
+    if len(leaders := told.get("leaders", ())) > 1:
+        raise RpcError("refused", (
+            f"it has several leaders, at {' and '.join(leaders)}: they use different stores, so stop the wrong one "
+            "and mend its [store]"
+        ))  # fmt: skip
     documents = told["documents"]
     if role == CONTROLLER:
         documents = {key: one.get("document", {}) for key, one in documents.items()}

@@ -249,7 +249,7 @@ class Leadership:
         difference = differ(held, self._expected.marks, explained(name, records))
         if not difference:
             return True
-        if self._halt.why():
+        if self._halt.why() or self._hosts_may_object():
             return False
         # What it is in doubt about it asks for, and is told; only then it is known what it lacks.
         in_doubt = (work | frozenset(said["open"])) - {record.id for record in records}
@@ -257,6 +257,11 @@ class Leadership:
             changes = batches(difference, held, self._expected.documents)
             self._syncing[name] = asyncio.create_task(self._sync(name, changes, difference), name=f"sync {name}")
         return False
+
+    def _hosts_may_object(self) -> bool:
+        """Whether some have not connected yet, whose journals may show that the store is an old copy."""
+        hosts = self._view.documents.get("inventory", {}).get("hosts", {})
+        return self._clock() < self._started and not hosts.keys() <= self._hub.connected("agent").keys()
 
     async def _sync(self, name: str, changes: list[Changes], difference: Difference) -> None:
         """Bring one controller up to date by transactions for it alone."""

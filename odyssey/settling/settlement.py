@@ -6,11 +6,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from odyssey.model.naming import NETCONF, is_controller
+from odyssey.model.naming import NETCONF, binding_document, is_controller
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.documents import whole_intent
 from odyssey.planning.netconf import device_documents
-from odyssey.settling.members import Documents, Json, Member, below, committed, lost_records
+from odyssey.settling.members import Documents, Json, Member, Unsettled, below, committed, lost_records
 from odyssey.settling.state import settled
 from rdmp.records import TxRecord
 from rdmp.roles import reserved_role
@@ -33,11 +33,27 @@ class Settlement:
 
 def intent_of(members: Mapping[str, Member], records: Sequence[TxRecord]) -> Documents | None:
     """What the controller holds that has heard most; None if each has lost its journal, or is behind the store."""
+    return None if (found := _controller(members, records)) is None else found.documents
+
+
+def _controller(members: Mapping[str, Member], records: Sequence[TxRecord]) -> Member | None:
     theirs = (one for one in records if one.changes and any(map(is_controller, one.participants)))
     least = max((one.seq for one in theirs if one.state == "committed"), default=0)
     controllers = (one for name, one in sorted(members.items()) if is_controller(name))
     able = [one for one in controllers if "inventory" in one.documents and one.seq >= least]
-    return max(able, key=lambda one: one.seq).documents if able else None
+    return max(able, key=lambda one: one.seq, default=None)
+
+
+def _require_up_to_date(controller: Member, agents: Mapping[str, Member]) -> None:
+    """Raise Unsettled if the controller's journal went back with the store: every newer node would be stopped."""
+    for host, agent in sorted(agents.items()):
+        newer = {entry.id for entry in agent.entries if entry.seq > controller.seq}
+        for name, held in sorted(below(agent.documents, "node/").items()):
+            if held["tx"] in newer and binding_document(name) not in controller.documents:
+                raise Unsettled(
+                    f"{host} runs {name}, which is newer than all that a controller knows. If their journals were set "
+                    f"back too, name the controllers with --without; if {host} is wrong, name that"
+                )
 
 
 def device_changes(state: Snapshot, netconf: Member) -> dict[str, Json | None]:
@@ -62,6 +78,8 @@ def settle(
     after = {name: member.after(decided) for name, member in members.items()}
     agents = {name: member for name, member in after.items() if reserved_role(name) is None}
     store, intent = Snapshot().folded(documents), intent_of(after, records)
+    if adopt and (controller := _controller(after, records)) is not None:
+        _require_up_to_date(controller, agents)
     state, notes = settled(store, intent, agents, adopt=adopt, cluster=cluster, now=now)
     before = store.documents()
     changes = _changes(before, state.documents())

@@ -144,6 +144,9 @@ class _Settling:
                 bases[key] = described(spec, {"scale": {"min": 0, "max": len(bound), "standby": phases[STANDBY]}})
                 self._described.add(key)
                 del bases[key]["health"]  # its revision brings it back, unless it is the usual one
+            elif bound:
+                hosts = ", ".join(sorted({one["host"] for one in bound}))
+                self.notes.append(f"{key} stops serving: only {hosts} could tell what it is; apply its platform again")
             else:
                 self.notes.append(f"{key} is dropped, for no node tells what it is: apply its platform again")
         documents: dict[str, Any] = dict.fromkeys(self._store.platforms)
@@ -294,6 +297,12 @@ class _Settling:
             homes = {node: last[node] if (node, host) in ran else host for node, host in old.items()}
             if (network := self.state.network(key)) is not None and network.stateful:
                 homes |= {node.name: node.host for node in self.state.nodes_of(key)}
+            # The old host may have lost its journal, and the other one have a copy from before a move.
+            for node in sorted(node for node, host in homes.items() if last.get(node, host) != host):
+                if homes[node] in self._agents and node not in self.state.nodes:
+                    self.notes.append(
+                        f"{homes[node]} tells of no volume of {node}; keep that on {last[node]}, it may be the only one"
+                    )
             if homes != old and network is not None:
                 self._set({naming.network_document(key): replace(self.state.networks[key], homes=homes).document()})
             elif homes != old:

@@ -129,7 +129,8 @@ def _checked(lines: Iterator[bytes]) -> Iterator[tuple[str, Any]]:
     for number, line in enumerate(lines, 1):
         before = sums.sha256.hexdigest()
         if sums.line(line[_PREFIX_BYTES:]) != line:
-            raise ValueError(f"line {number} is not as `odysseyctl store export` wrote it")
+            doubt = " (is the file packed, converted, or of another kind?)" if number == 1 else ""
+            raise ValueError(f"line {number} is not as `odysseyctl store export` wrote it{doubt}")
         record = json.loads(line)
         if not schemas.valid("backup", record):
             raise ValueError(f"line {number}: {schemas.validate('backup', record)[0].message}")

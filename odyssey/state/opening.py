@@ -6,11 +6,12 @@ from __future__ import annotations
 import importlib
 import re
 from pathlib import Path
+from urllib.parse import unquote
 
 from odyssey.config import Config
 from odyssey.state.shared.store import SharedStore
 from odyssey.state.sqlite import SqliteStore
-from odyssey.state.store import Store
+from odyssey.state.store import Set, Store, StoreUnusableError
 from rdmp.settings import ConfigError
 
 _DATABASES = {  # by scheme: the module, which is named as its extra is, and the class
@@ -18,17 +19,27 @@ _DATABASES = {  # by scheme: the module, which is named as its extra is, and the
     "mongodb": ("mongodb", "MongoDB"), "mongodb+srv": ("mongodb", "MongoDB"),
 }  # fmt: skip
 _PASSWORD = re.compile(r"://[^/:@]*:[^?]*@|[?&]password=")
+_FILES = re.compile(r"[?&](sslrootcert|sslcert|sslkey|tlsCAFile|tlsCertificateKeyFile)=(?!system\b)([^&]+)", re.I)
+CLUSTER = "cluster"
+"""Key of the document that names whose store this is."""
 
 
 def make_store(config: Config) -> Store:
     """A store that is not open yet. Raises ConfigError."""
     settings = config.store
     if settings.url is None:
+        if settings.password_file is not None:
+            raise ConfigError("[store] has a password_file and no url; name the database, or leave both out for SQLite")
         return SqliteStore(config.state_dir)
     if _PASSWORD.search(settings.url):
         raise ConfigError("[store] url holds a password; put it into a file of mode 0600, named by password_file")
     if (found := _DATABASES.get(settings.url.partition("://")[0])) is None:
         raise ConfigError("[store] url must begin with postgresql:// or mongodb://; leave it out for SQLite")
+    for option, file in _FILES.findall(settings.url):
+        try:
+            Path(unquote(file)).read_bytes()
+        except OSError as error:
+            raise ConfigError(f"[store] url: {option} {file} cannot be read: {error.strerror}") from error
     extra, name = found
     password = _password(settings.password_file) if settings.password_file else None
     try:
@@ -37,7 +48,20 @@ def make_store(config: Config) -> Store:
     except ImportError as error:
         raise ConfigError(f"[store] url: {error}; install the extra: pip install 'odyssey-sdmi[{extra}]'") from error
     except ValueError as error:
-        raise ConfigError(f"[store] url: {error}") from error
+        hint = "; name a password_file" if password is None and "password" in str(error) else ""
+        raise ConfigError(f"[store] url: {error}{hint}") from error
+
+
+async def require_own(store: Store, cluster: str, *, claim: bool = False) -> None:
+    """Raise StoreUnusableError if an open store is another cluster's; a leader may `claim` one that is nobody's."""
+    if (found := await store.get(CLUSTER)) is None:
+        if claim:
+            await store.commit(Set(CLUSTER, {"name": cluster}))
+    elif found.value["name"] != cluster:
+        raise StoreUnusableError(
+            f"the store belongs to the cluster {found.value['name']}, and this odysseyd to {cluster}; "
+            "give each cluster a database of its own"
+        )
 
 
 def _password(path: Path) -> str:

@@ -232,3 +232,12 @@ async def test_who_may_only_read_gets_no_export(tmp_path: Path) -> None:
     with pytest.raises(RpcError, match="no permission"):
         await alone.ask("store.export")
     await alone.stop()
+
+
+async def test_the_store_of_another_cluster_is_refused(tmp_path: Path) -> None:
+    config = Config(cluster="lab", state_dir=tmp_path, pki_dir=tmp_path)
+    async with running(config):
+        pass
+    with pytest.raises(StoreError, match="belongs to the cluster lab, and this odysseyd to dc2"):
+        async with running(replace(config, cluster="dc2")):
+            pass

@@ -14,7 +14,7 @@ import pytest
 from lab.databases import PostgreSQL, Servers
 from odyssey.security.ca import CertificateAuthority
 from odyssey.state.chain import Account
-from odyssey.state.shared.database import Entry, Position
+from odyssey.state.shared.database import AwayError, Entry, Position
 from odyssey.state.shared.log import Log
 from odyssey.state.shared.mongodb import MongoDB
 from odyssey.state.shared.postgres import Postgres
@@ -170,6 +170,21 @@ async def test_each_server_that_cannot_be_used_is_named_with_its_reason(tmp_path
     assert str(caught.value) == said
 
 
+async def test_a_dump_that_is_loaded_beside_the_log_or_not_wholly_yet_does_no_damage(
+    tmp_path: Path, postgresql: PostgreSQL
+) -> None:
+    async with Stores(tmp_path, postgresql.create("dumped")) as stores:
+        leader = await stores.leader("o1")
+        rows = "INSERT INTO odyssey_entry SELECT n, 'x', 'x', '{}' FROM generate_series(50, 99) AS n"
+        await asyncio.to_thread(postgresql.sql, f"{rows}; INSERT INTO odyssey_snapshot VALUES (60, 'x', 'x')", "dumped")
+        for prefix in "ab":
+            await write(leader, 35, prefix)
+            assert await (await stores.opened()).contents() == await leader.contents()
+        await asyncio.to_thread(postgresql.sql, "DELETE FROM odyssey_entry WHERE n < 9", "dumped")
+        with pytest.raises(AwayError, match="still being loaded"):
+            await stores.opened()
+
+
 async def lose_commits(servers: PostgreSQL, leader: Store) -> None:
     """Five commits reach the replica, and twenty more do not."""
     await write(leader, 5, "kept")
@@ -261,6 +276,9 @@ async def test_a_server_without_tls_is_refused_unless_the_url_allows_it(tmp_path
         ("postgresql://db1/odyssey?user=odyssey&password=secret", "holds a password"),
         ("postgresql://db1/odyssey?colour=red", "colour"),
         ("mongodb://db1/?replicaSet=rs0", "database"),
+        ("mongodb://db1/odyssey?replicaSett=rs0", "Unknown option"),
+        ("mongodb://odyssey@db1/odyssey", "name a password_file"),
+        ("postgresql://db1/odyssey?sslrootcert=/no/ca.pem", "/no/ca.pem cannot be read"),
         ("mysql://db1/odyssey", "must begin with"),
     ],
 )

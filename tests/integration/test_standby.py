@@ -15,10 +15,12 @@ from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from lab.databases import PostgreSQL
+from odyssey.api.orchestrators import LOOK_SECONDS
 from odyssey.security.ca import CertificateAuthority
 from rdmp.client import Client
 from rdmp.endpoints import Endpoint, servers
@@ -269,6 +271,32 @@ async def test_a_leader_that_alone_has_lost_the_database_hears_of_its_successor_
     assert await site.o1.process.wait() == FENCED
 
 
+async def test_members_with_a_leader_on_another_store_are_not_settled(site: Site, database: PostgreSQL) -> None:
+    await site.o1.start("leader")
+    await asyncio.gather(*map(site.join, site.members))
+    await site.o1.serve("setInventory", "inventory", document=INVENTORY)
+    site.o2.url = database.fresh()
+    await site.o2.start("leader")
+    await site.o2.shows(lambda status: status["restored"] and len(status["peers"]) > len(site.members))
+    with pytest.raises(RpcError, match="has several leaders"):
+        await site.o2.ask("store.settle")
+
+
+async def test_one_host_cannot_end_a_leader_whose_database_is_away(site: Site, database: PostgreSQL) -> None:
+    await site.o1.start("leader", lease=1)
+    await asyncio.gather(*map(site.join, site.members))
+    await site.o1.serve("setInventory", "inventory", document=INVENTORY)
+    await asyncio.to_thread(database.down)
+    await site.o1.shows(lambda status: status["store"]["away"])
+    files = pki_files(site.folder / "h1")
+    liar = ParticipantRunner(Recorder("h1"), site.folder / "lies", files.identity(), servers(site.servers), files)
+    with patch.object(liar, "epoch", return_value=9), pytest.raises(RpcError, match="leads no more"):
+        await liar._links[0].dial(9)
+    await asyncio.sleep(4 * LOOK_SECONDS)
+    await asyncio.to_thread(database.up)
+    await site.o1.shows(lambda status: not status["store"]["away"])
+
+
 async def test_a_standby_that_missed_a_rotation_leads_only_once_it_has_the_new_ca(site: Site) -> None:
     CertificateAuthority.create(site.folder / "next", "lab")
     await site.o1.start("leader")
@@ -284,7 +312,7 @@ async def test_a_standby_that_missed_a_rotation_leads_only_once_it_has_the_new_c
     await site.o2.start("standby", lease=1.0)
 
     async def told() -> bool:
-        return "cannot take over: its certificate is of the retired" in str(await site.o2.ask("status", alarms=True))
+        return "cannot take over: its certificate is of the retired" in str(await site.o2.ask("alarm.list"))
 
     await until(told)
     (site.folder / "elsewhere").rename(site.folder / "next")

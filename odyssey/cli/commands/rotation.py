@@ -76,7 +76,7 @@ def rotate(app: App, folder: Path | None, without: tuple[str, ...], now: bool, w
     app.out.answer(told, Exit.PENDING if told["next"] else Exit.DONE)
     if not told["next"]:
         app.out.line(f"the CA is {told['current']['name']}")
-        app.out.note("Move its folder to ca_dir at every orchestrator. `odysseyctl ca status` shows who was left out.")
+        app.out.note("Move its folder to ca_dir at every orchestrator. Whoever was not connected has to join again.")
         return
     for one in told["members"]:
         if one["subject"] in told["waitsFor"]:

@@ -15,6 +15,12 @@ from odyssey.state.store import StoreError
 
 BULK = 12
 """How many times `[store] timeout` a snapshot or a page of entries may take."""
+AUDIT_ROWS = 250
+"""After so many an entry takes no further commit: MongoDB files them one by one, and no sign of life comes between."""
+EMPTIED = (
+    "unless a dump is being loaded, the database was emptied: before any restart run `odysseyctl store export "
+    "--without-audit FILE` here, and import that (docs/backup.md)"
+)
 
 
 class AwayError(StoreError):

@@ -122,6 +122,8 @@ class Log:
             head = await self._database.head()
             if head == self.position or await self._read_on(head):
                 return
+            if not snapshot and stuck == self.position == Position():
+                raise AwayError(f"the log ends at {head.n} and has no beginning; is a dump still being loaded?")
             if stuck == self.position:  # once, a newer snapshot or a failover may have come in between
                 raise _damaged(f"no entry follows number {stuck.n}, and the head is at {head.n}")
             stuck = self.position

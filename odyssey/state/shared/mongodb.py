@@ -17,9 +17,10 @@ import pymongo
 from pymongo import ReadPreference, ReplaceOne, WriteConcern
 from pymongo.errors import PyMongoError
 from pymongo.read_concern import ReadConcern
+from pymongo.uri_parser import parse_uri
 
 from odyssey.state.chain import AuditRow
-from odyssey.state.shared.database import BULK, AwayError, Database, Entry, Position, RefusedError
+from odyssey.state.shared.database import AUDIT_ROWS, BULK, EMPTIED, AwayError, Database, Entry, Position, RefusedError
 
 _HEAD = {"_id": "head"}
 _PART = 4_000_000  # bytes of a snapshot in one document
@@ -37,6 +38,8 @@ class MongoDB(Database):
         options |= {} if password is None else {"password": password}
         options |= {} if "tls=" in url or "ssl=" in url else {"tls": True}
         try:
+            if "+srv" not in url:  # the client only warns of a wrong option; this would ask DNS
+                parse_uri(url)
             self._client = pymongo.AsyncMongoClient[dict[str, Any]](url, **options)
             database = self._client.get_default_database(
                 read_preference=ReadPreference.PRIMARY, read_concern=ReadConcern("majority"),
@@ -68,7 +71,7 @@ class MongoDB(Database):
 
     async def _head(self, *fields: str) -> dict[str, Any]:
         if (found := await self._entries.find_one(_HEAD, {"_id": False, **dict.fromkeys(fields, True)})) is None:
-            raise AwayError("MongoDB: the collection odyssey_entry has no head; is a dump being loaded?")
+            raise AwayError(f"MongoDB: the collection odyssey_entry has no head; {EMPTIED}")
         return found
 
     async def head(self) -> Position:
@@ -81,9 +84,10 @@ class MongoDB(Database):
             raise RefusedError(f"MongoDB: a commit of {len(new['body'])} bytes is too large for one document")
         with self._request():
             old = await self._head()
-            if old["id"] != entry.prev:
-                return False
-            await self._file_audit(_entry(old))
+        if old["id"] != entry.prev:
+            return False
+        await self._file_audit(_entry(old))
+        with self._request():
             # In this order, with one wait for the majority.
             result = await self._entries.bulk_write([
                 ReplaceOne({"_id": old["n"]}, old, upsert=True),
@@ -93,8 +97,9 @@ class MongoDB(Database):
 
     async def _file_audit(self, entry: Entry) -> None:
         rows = [ReplaceOne[Any]({"_id": row.n}, {"record": row.text}, upsert=True) for row in entry.audit]
-        if rows:
-            await self._audit.bulk_write(rows)
+        for start in range(0, len(rows), AUDIT_ROWS):  # all within one timeout might never succeed, and block the log
+            with self._request():
+                await self._audit.bulk_write(rows[start : start + AUDIT_ROWS])
 
     async def probe(self) -> None:
         with self._request():

@@ -16,7 +16,7 @@ from psycopg.conninfo import conninfo_to_dict
 from psycopg.errors import DataError, Diagnostic, DiskFull, OutOfMemory, ProgramLimitExceeded
 
 from odyssey.state.chain import AuditRow
-from odyssey.state.shared.database import BULK, AwayError, Database, Entry, FullError, Position, RefusedError
+from odyssey.state.shared.database import BULK, EMPTIED, AwayError, Database, Entry, FullError, Position, RefusedError
 
 Rows = list[tuple[Any, ...]]
 _DEFAULTS = {
@@ -40,17 +40,27 @@ CREATE TABLE IF NOT EXISTS odyssey_snapshot (n bigint PRIMARY KEY, id text NOT N
 CREATE TABLE IF NOT EXISTS odyssey_audit (n bigint PRIMARY KEY, record text NOT NULL);
 INSERT INTO odyssey_head VALUES (true, 0, '') ON CONFLICT DO NOTHING
 """
+# Rows beyond the head, as of a dump that was loaded beside the log, count for nothing and are overwritten.
 _APPEND = """
 WITH moved AS (UPDATE odyssey_head SET n = n + 1, id = %(id)s WHERE n = %(before)s AND id = %(prev)s RETURNING n),
 audited AS (
     INSERT INTO odyssey_audit SELECT new.* FROM moved, unnest(%(numbers)b::bigint[], %(records)b::text[]) AS new
     ON CONFLICT (n) DO UPDATE SET record = excluded.record)
-INSERT INTO odyssey_entry SELECT n, %(id)s, %(prev)s, %(body)s FROM moved RETURNING n
+INSERT INTO odyssey_entry SELECT n, %(id)s, %(prev)s, %(body)s FROM moved
+ON CONFLICT (n) DO UPDATE SET id = excluded.id, prev = excluded.prev, body = excluded.body RETURNING n
+"""
+_ENTRIES = """
+SELECT n, id, prev, body FROM odyssey_entry WHERE n >= %(first)s AND n <= (SELECT n FROM odyssey_head)
+ORDER BY n LIMIT %(limit)s
+"""
+_LOAD = """
+SELECT n, id, odyssey_snapshot.body FROM odyssey_snapshot JOIN odyssey_entry USING (n, id)
+WHERE n <= (SELECT n FROM odyssey_head) ORDER BY n DESC LIMIT 1
 """
 _SAVE = """
 WITH saved AS (
     INSERT INTO odyssey_snapshot SELECT n, id, %(body)s FROM odyssey_entry WHERE n = %(n)s AND id = %(id)s
-    ON CONFLICT DO NOTHING RETURNING n),
+    ON CONFLICT (n) DO UPDATE SET id = excluded.id, body = excluded.body RETURNING n),
 older AS (DELETE FROM odyssey_snapshot WHERE n < (SELECT n FROM saved))
 DELETE FROM odyssey_entry WHERE n < %(kept)s AND EXISTS (SELECT FROM saved)
 """
@@ -130,6 +140,8 @@ def _translated(error: Exception) -> AwayError:
     text = f"PostgreSQL: {' '.join(text.split())}"
     if isinstance(error, psycopg.errors.LockNotAvailable):
         return AwayError(f"{text}: an earlier commit waits for a synchronous replica, or somebody locks odyssey_head")
+    if isinstance(error, psycopg.errors.UndefinedTable):
+        return AwayError(f"{text}; {EMPTIED}")
     refusals = (DiskFull, OutOfMemory, ProgramLimitExceeded, DataError)
     # A server that panics over its write-ahead log may find the commit there when it is back.
     certain = isinstance(error, refusals) and error.diag.severity_nonlocalized in ("ERROR", None)
@@ -162,7 +174,7 @@ class Postgres(Database):
 
     async def head(self) -> Position:
         if not (rows := await self._quick.run("SELECT n, id FROM odyssey_head")):
-            raise AwayError("PostgreSQL: the table odyssey_head is empty; is a dump being loaded?")
+            raise AwayError(f"PostgreSQL: the table odyssey_head is empty; {EMPTIED}")
         return Position(*rows[0])
 
     async def append(self, entry: Entry) -> bool:
@@ -176,14 +188,13 @@ class Postgres(Database):
         await self._quick.run("UPDATE odyssey_head SET n = n")
 
     async def entries(self, first: int, limit: int) -> Sequence[Entry]:
-        query = "SELECT n, id, prev, body FROM odyssey_entry WHERE n >= %(first)s ORDER BY n LIMIT %(limit)s"
-        return [Entry(*row) for row in await self._bulk.run(query, first=first, limit=limit)]
+        return [Entry(*row) for row in await self._bulk.run(_ENTRIES, first=first, limit=limit)]
 
     async def save(self, position: Position, snapshot: bytes, kept: int) -> None:
         await self._bulk.run(_SAVE, n=position.n, id=position.id, body=snapshot, kept=kept)
 
     async def load(self) -> tuple[Position, bytes] | None:
-        rows = await self._bulk.run("SELECT n, id, body FROM odyssey_snapshot ORDER BY n DESC LIMIT 1")
+        rows = await self._bulk.run(_LOAD)
         return next(((Position(n, name), body) for n, name, body in rows), None)
 
     async def audit(self, after: int, limit: int) -> Sequence[AuditRow]:

@@ -15,14 +15,12 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from odyssey.state.chain import Account, AuditHead, AuditRow
-from odyssey.state.shared.database import Position
+from odyssey.state.shared.database import AUDIT_ROWS, Position
 from odyssey.state.store import SCHEMA_VERSION, Conflict, Contents, Document, Holder, Meta, Set, Step, Written, encode
 from rdmp.events import Event, NewEvent
 
 BODY_SIZE = 1_000_000
 """Characters after which a body takes no further commit or row."""
-AUDIT_ROWS = 250
-"""In one entry of an import. MongoDB files them one by one, and all within the timeout of one request."""
 TERMS = 1000
 """Changes of the leader that are remembered."""
 EMPTY = "{}"
@@ -195,7 +193,7 @@ class Draft:
         self._replica = replica
         self._documents: dict[str, _Document] = {}
         self._fields: dict[str, Any] = {}
-        self.size = 0
+        self._size = 0
 
     def add(self, guard: Set | None, then: Sequence[LogStep]) -> Written:
         """Add all of a commit or nothing. Raises Conflict, and ValueError or TypeError for what is no JSON."""
@@ -229,8 +227,13 @@ class Draft:
         for name, rows in (("events", events), ("audit", audit), ("forget", forget)):
             if rows:
                 self._fields.setdefault(name, []).extend(rows)
-        self.size += sum(len(row.text) for rows in (documents.values(), events, audit) for row in rows)
+        self._size += sum(len(row.text) for rows in (documents.values(), events, audit) for row in rows)
         return Written(revision, tuple(event.n for event in events))
+
+    @property
+    def full(self) -> bool:
+        """Whether the next commit has to wait for another entry."""
+        return self._size >= BODY_SIZE or len(self._fields.get("audit", ())) >= AUDIT_ROWS
 
     def _set(self, step: Set, documents: dict[str, _Document]) -> int:
         key = step.key

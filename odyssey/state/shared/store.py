@@ -18,7 +18,7 @@ from odyssey.state.chain import AuditHead, AuditRow
 from odyssey.state.shared.database import AwayError, Database, FullError, RefusedError
 from odyssey.state.shared.lease import Silence
 from odyssey.state.shared.log import AWAY_AFTER, Log, OvertakenError
-from odyssey.state.shared.replica import BODY_SIZE, EMPTY, Draft, Forget, Lead, LogStep, Replica
+from odyssey.state.shared.replica import EMPTY, Draft, Forget, Lead, LogStep, Replica
 from odyssey.state.store import (
     EPOCH_LEAP,
     RESTORED,
@@ -273,7 +273,7 @@ class SharedStore(Store):
         draft, outcomes = Draft(self._log.replica), []
         for commit in self._queue:
             outcomes.append(commit.add_to(draft))
-            if draft.size >= BODY_SIZE:
+            if draft.full:
                 break
         try:
             await self._log.write(draft.body())

@@ -17,6 +17,7 @@ from odyssey.planning.revise import replaced
 from odyssey.planning.steps import PlanRefused
 from odyssey.settling.members import Member, Unsettled
 from odyssey.settling.settlement import Settlement, device_changes, settle
+from rdmp.participant_table import Entry, Phase
 from rdmp.records import TxRecord
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning import wishes
@@ -148,6 +149,16 @@ def test_a_controller_that_is_behind_the_store_costs_no_node() -> None:
     record = TxRecord("t", 9, 1, 2, "committed", {"controller": {}}, (), {"node/shop-app-4": {}})
     heard = {**members(world), "controller": stale}
     assert not settle(world.state.documents(), [record], heard, adopt=True, cluster="lab", now="").changes
+
+
+def test_a_controller_that_went_back_with_the_store_is_not_believed_unasked() -> None:
+    world = running()
+    old, stale = world.state, members(world)["controller"]
+    world.wish(wishes.scale_network("shop", "app", 4))
+    node, heard = world.state.nodes["shop-app-4"], members(world) | {"controller": stale}
+    heard[node.host] = replace(heard[node.host], entries=[Entry(node.tx or "", 9, 1, Phase.COMMITTED, {})])
+    with pytest.raises(Unsettled, match="shop-app-4, which is newer than all that a controller knows"):
+        settled(old, heard)
 
 
 @pytest.mark.parametrize("adopt", [True, False])
