@@ -122,9 +122,9 @@ class Sight:
         return [name for name in self.away if not self.switches[name].get("refused") and self._has_carrier(name)]
 
     def is_off(self, switch: str) -> bool:
-        """Whether a switch is known to forward nothing: it is away, and its neighbours see no carrier."""
+        """Whether a switch is known to forward nothing: it is out of use, or its neighbours see no carrier."""
         states = {port["up"] for _, port in self.ports_to(switch)}
-        return switch in self.away and False in states and True not in states
+        return switch in self.unused or (switch in self.away and False in states and True not in states)
 
     def _has_carrier(self, switch: str) -> bool:
         if any(port["up"] for _, port in self.ports_to(switch)):

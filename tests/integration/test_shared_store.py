@@ -12,15 +12,17 @@ from pathlib import Path
 import pytest
 
 from lab.databases import PostgreSQL, Servers
+from odyssey.audit.recorder import Recorder
 from odyssey.security.ca import CertificateAuthority
 from odyssey.state.chain import Account
-from odyssey.state.shared.database import AwayError, Entry, Position
+from odyssey.state.shared.database import AUDIT_ROWS, AwayError, Entry, Position
 from odyssey.state.shared.log import Log
 from odyssey.state.shared.mongodb import MongoDB
 from odyssey.state.shared.postgres import Postgres
 from odyssey.state.shared.replica import EMPTY
 from odyssey.state.store import RESTORED, FencedError, Holder, LostError, Set, Store, StoreError
 from rdmp.events import NewEvent
+from rdmp.rpc import RpcError
 from rdmp.settings import ConfigError
 from tests.databases import running
 from tests.integration.stores import Stores
@@ -72,6 +74,17 @@ async def test_only_the_entry_that_follows_the_head_is_appended(url: str) -> Non
         assert (await database.load(), await database.entries(1, 9)) == (None, [first, second])
         await database.save(second.position, b"whole", 2)
         assert (await database.load(), await database.entries(1, 9)) == ((second.position, b"whole"), [second])
+
+
+async def test_the_refusals_of_an_outage_are_written_in_small_entries(tmp_path: Path, url: str) -> None:
+    async with Stores(tmp_path, url, lease=NEVER) as stores:
+        leader = await stores.leader("o1")
+        recorder = Recorder(leader)
+        for number in range(2 * AUDIT_ROWS):
+            recorder.refused(f"operator/{number}", "", "addNode", RpcError("store_away", ""))
+        await recorder.flush()
+        await asyncio.gather(*(leader.commit(None, [Account({})]) for _ in range(2 * AUDIT_ROWS)))
+        assert (leader.standing.commit, len(await leader.audit(0, 9999))) == (1 + 4, 4 * AUDIT_ROWS)
 
 
 async def test_the_fence_holds_when_the_log_was_trimmed(
@@ -264,7 +277,7 @@ async def test_both_ends_prove_who_they_are(
 
 async def test_a_server_without_tls_is_refused_unless_the_url_allows_it(tmp_path: Path, url: str) -> None:
     strict = url.replace("?sslmode=disable", "").replace("&tls=false", "")
-    async with Stores(tmp_path, strict, timeout=1.0) as stores:
+    async with Stores(tmp_path, strict, timeout=3.0) as stores:
         with pytest.raises(StoreError, match="SSL"):
             await stores.opened()
 

@@ -100,12 +100,16 @@ async def test_a_host_with_a_carrier_is_lost_when_nothing_comes_from_it(script: 
     assert await found.lost() == {}
 
 
-async def test_a_switch_that_only_reconnects_makes_no_host_deaf(script: Script) -> None:
+async def test_a_switch_that_reconnects_makes_no_host_deaf(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
     found = asking(script)
     script.connected, script.heard, script.unasked = {"h1", "h3"}, False, ["sw1"]
     await found.lost()
     await asyncio.sleep(0.01)
     assert await found.lost() == {}
+    report = samples.report()
+    report["switches"]["sw1"] |= {"connected": False, "isolated": True}
+    monkeypatch.setattr(samples, "report", lambda down: report)
+    assert "nothing comes from it" in (await found.lost())["h2"], "one that is out of use has no answer"
 
 
 async def test_a_host_that_answers_and_has_no_live_cable_is_cut_off_after_a_while(
