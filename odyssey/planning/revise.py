@@ -12,6 +12,7 @@ from odyssey.model.naming import revision_document, rollout_document
 from odyssey.model.platform import Network, Platform
 from odyssey.model.revisions import BAD, CANARY, DONE, FAILED, RUNNING, Revision, Rollout, in_short, template_of
 from odyssey.model.snapshot import Snapshot
+from odyssey.model.state import STANDBY
 from odyssey.planning.builder import Builder
 from odyssey.planning.images import image_of, is_shared, known_images, most_common, resolve_image
 from odyssey.planning.operations import Draft, listed
@@ -59,8 +60,12 @@ def replaced(now: Snapshot, platform: Platform) -> frozenset[str]:
 
 
 def _is_tried(now: Snapshot, network: Network) -> bool:
-    """Whether a new revision has to prove itself: the network has nodes, or is woken for it."""
-    return network.wakes or bool(now.nodes_of(network.key))
+    """Whether a new revision has to prove itself: the network has nodes, or is woken for it.
+
+    So it has while an update starts the only node: that start may hang, and only a further revision ends it.
+    """
+    starting = any(node.key == network.key and node.phase == STANDBY for node in now.pending.values())
+    return network.wakes or bool(now.nodes_of(network.key)) or (starting and now.rollout(network.key).moving)
 
 
 def renew(builder: Builder, draft: Draft, key: str, secret: str, version: str) -> None:
