@@ -114,7 +114,7 @@ async def test_certificates_of_strangers_are_refused(cluster: Cluster, tmp_path:
     other = Pki(tmp_path / "other")
     async with cluster.hub() as (hub, port):
         endpoint = Endpoint("tls", "127.0.0.1", port)
-        with pytest.raises(PeerAbsent, match="certificate verify failed"):
+        with pytest.raises(PeerAbsent, match=r"certificate is of another CA than ours.*host join eve"):
             await Client(FAST).connect(endpoint, other.issue("operator", "eve"))
         mixed = dataclasses.replace(other.issue("operator", "eve"), ca=cluster.pki.ca)
         with pytest.raises(PeerAbsent):
