@@ -62,7 +62,8 @@ def replaced(now: Snapshot, platform: Platform) -> frozenset[str]:
 def _is_tried(now: Snapshot, network: Network) -> bool:
     """Whether a new revision has to prove itself: the network has nodes, or is woken for it.
 
-    So it has while an update starts the only node: that start may hang, and only a further revision ends it.
+    A node that an update is still starting counts too. Else a database whose only node hangs in its start would look
+    empty, and the revision that mends it would wait for that node's lock.
     """
     starting = any(node.key == network.key and node.phase == STANDBY for node in now.pending.values())
     return network.wakes or bool(now.nodes_of(network.key)) or (starting and now.rollout(network.key).moving)

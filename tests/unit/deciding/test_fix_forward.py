@@ -5,8 +5,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from odyssey.model.platform import Platform
 from odyssey.model.state import STANDBY
 from odyssey.planning.goals import plan
+from odyssey.planning.revise import replaced
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning import wishes
 from tests.unit.planning.worlds import Json, running, shop
@@ -29,3 +31,4 @@ def test_it_does_not_wait_for_a_start_that_hangs() -> None:
     assert not state.nodes_of("shop/db")
     planned = plan(state, wishes.apply_platform(with_db("good")).goal(state))
     assert "node/shop-db-1" not in planned.locks
+    assert replaced(state, Platform.parse(with_db("good"))) == {"shop/db"}
