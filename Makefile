@@ -2,7 +2,7 @@
 # Everything a newcomer may type. The targets install what they need (Debian 12, as root); a second run is instant.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-tests lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state lab-up lab-down lock clean
+.PHONY: help setup setup-tests setup-deb lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state lab-up lab-down bare-up bare-down deb release lock clean
 PY := .venv/bin/python
 PYTEST := $(PY) -m pytest --dist loadgroup --no-loadscope-reorder --numprocesses
 # Tests start thousands of short processes, which would compile everything each time.
@@ -17,7 +17,7 @@ setup: ## install the lab's Debian packages (when missing) and the locked Python
 	@.ci/setup
 
 setup-tests: setup ## install what only tests need, too (.ci/packages)
-	@.ci/install tests
+	@.ci/install tests deb bare
 
 lint: setup ## style, types and the import rule
 	$(PY) -m ruff check .
@@ -95,9 +95,26 @@ lab-up: setup ## three Docker hosts, two switches, all daemons; STORE=postgresql
 lab-down: setup ## stop the lab and forget its cluster; WIPE=1 removes images and logs too
 	@$(PY) -m lab down $(if $(WIPE),--wipe)
 
+bare-up: setup ## the bare machines of docs/install.md as containers that boot systemd: three servers, two switches
+	@.ci/install bare
+	@$(PY) -m lab.bare up
+
+bare-down: setup ## remove them
+	@$(PY) -m lab.bare down
+
+setup-deb:
+	@.ci/install deb
+	@.ci/setup
+
+deb: setup-deb ## Debian packages in dist/, with all that they need to install without a network
+	@$(PY) -m release deb
+
+release: setup-deb ## the next version: its chapter of CHANGELOG.md, a commit, a tag and the packages; VERSION=X.Y.Z
+	@$(PY) -m release make $(if $(VERSION),--version $(VERSION))
+
 lock: setup ## write both lock files anew from pyproject.toml, with the newest releases
 	UV_CUSTOM_COMPILE_COMMAND="make lock" .venv/bin/uv pip compile pyproject.toml --upgrade --generate-hashes \
-	  --universal --python-version 3.11 --quiet --output-file requirements.lock >/dev/null
+	  --extra mongodb --extra pkcs11 --extra postgres --universal --python-version 3.11 --quiet --output-file requirements.lock >/dev/null
 	UV_CUSTOM_COMPILE_COMMAND="make lock" .venv/bin/uv pip compile pyproject.toml --upgrade --generate-hashes \
 	  --extra dev --universal --python-version 3.11 --quiet --output-file requirements-dev.lock >/dev/null
 

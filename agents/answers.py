@@ -18,6 +18,7 @@ from agents.metrics.sampler import Sampler
 from agents.spec import NodeSpec
 from agents.table import NodeTable
 from agents.vault import METHODS, SecretError, Vault
+from rdmp.checkup import unreached
 from rdmp.rpc import ProgressSender, RpcError, check_call
 from schemas import SchemaError
 
@@ -56,10 +57,10 @@ class Answers:
             if self._copies is not None and method.startswith("volume_"):
                 return await self._copies.call(method, params, progress)
             match method:
+                case "holdings" | "checkup" | "reach":
+                    return await {"holdings": self._holdings, "checkup": self._checkup, "reach": _reach}[method](params)
                 case "connections":
                     return await self._connections(params["nodes"])
-                case "holdings":
-                    return await self._holdings(params)
                 case "images":  # what an odysseyd of the version before asks
                     return await self._driver.images(params["references"])
                 case "logs":  # the same
@@ -124,6 +125,12 @@ class Answers:
             "told": node.spec.told if node is not None else "",
         }
 
+    async def _checkup(self, params: Json) -> Json:
+        return {**await self._driver.checkup(tagged=params.get("tagged", False)), **self._exchange()}
+
+    def _exchange(self) -> Json:
+        return {"exchange": self._images.address} if self._images is not None and self._images.address else {}
+
     async def _holdings(self, params: Json) -> Json:
         """Tell which of all that nodes may need is here."""
         wanted = params["images"]  # asked together, the engine is asked once for each
@@ -135,7 +142,7 @@ class Answers:
             "unhealthy": self._table.unhealthy(),
             "declared": declared,
             "volumes": {name: asdict(facts) for name, facts in (await self._driver.volumes()).items()},
-            **({"exchange": self._images.address} if self._images is not None and self._images.address else {}),
+            **self._exchange(),
         }
 
     async def _volumes(self) -> Json:
@@ -188,3 +195,10 @@ class Answers:
         except NodeError as error:
             return {"why": error.reason}
         return {"why": told["why"]} if "why" in told else {}
+
+
+async def _reach(params: Json) -> Json:
+    """Tell why another agent's port takes no connection; nothing if it does."""
+    address, _, port = params["address"].rpartition(":")
+    why = await unreached(address.strip("[]"), int(port))
+    return {} if why is None else {"why": why}

@@ -1,72 +1,56 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""odyssey-agent: `run` keeps the nodes of this host, `join` gets the host its certificate."""
+"""odyssey-agent: keeps the nodes of this host."""
 
 from __future__ import annotations
 
-import argparse
-import asyncio
 import logging
-import os
 import resource
-import socket
-import sys
-from pathlib import Path
 
 from agents.config import Config
+from agents.docker import checkup
 from agents.docker.containers import Owner
 from agents.docker.driver import DockerDriver
 from agents.docker.engine import DockerEngine
 from agents.docker.images import Images
 from agents.driver import NodeError
 from agents.exchange import Exchange
+from agents.facts import cable_ends
 from agents.metrics.figures import figures
 from agents.metrics.source import load_source
+from agents.network import NetworkError, host_addresses, host_nics
 from agents.participant import AgentParticipant
 from agents.secrets import Secrets
 from agents.vault import Vault
 from rdmp import daemon
 from rdmp.certificates import tell_ready
-from rdmp.endpoints import servers
-from rdmp.enrolment import TOKEN_VARIABLE, EnrolmentError, default_folder, enrol
-from rdmp.roles import JOINING_ROLES
+from rdmp.checkup import Finding
 
 _log = logging.getLogger("odyssey-agent")
 
 
 def main() -> None:
     """Entry point of `odyssey-agent`."""
-    arguments = _parser().parse_args()
-    with daemon.exits("odyssey-agent", failed=(EnrolmentError, NodeError)):
-        if arguments.command == "join":
-            asyncio.run(_join(arguments))
-        else:
-            daemon.start(arguments.config, Config, run)
+    daemon.main("odyssey-agent", "Odyssey's agent of one Docker host.", Config, run, (), (NodeError,), _examine)
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="odyssey-agent", description="Odyssey's agent of one Docker host.")
-    commands = parser.add_subparsers(dest="command", required=True)
-    daemon.config_option(commands.add_parser("run", help="keep the nodes of this host"), Config)
-    join = commands.add_parser("join", help="get a certificate with a one-time token of: odysseyctl host join NAME")
-    join.add_argument("--server", required=True, metavar="HOST:PORT,...", help="enrolment port (7421) of each odysseyd")
-    join.add_argument("--name", default=socket.gethostname(), help="this host's name (default: %(default)s)")
-    join.add_argument("--role", default="agent", choices=JOINING_ROLES, help="what it joins as (default: %(default)s)")
-    join.add_argument("--token", help=f"the token; `-` reads it from standard input (default: ${TOKEN_VARIABLE})")
-    join.add_argument("--pki", type=Path, help="where the files go (default: where programs of the role look for them)")
-    return parser
-
-
-async def _join(arguments: argparse.Namespace) -> None:
-    token = arguments.token or os.environ.get(TOKEN_VARIABLE, "")
-    if token == "-":
-        token = sys.stdin.readline()
+async def _examine(config: Config) -> list[Finding]:
+    """What this host can tell without the inventory, which says what NICs nodes have."""
+    engine = DockerEngine(config.docker, config.engine)
     try:
-        endpoints = servers(arguments.server)
-    except ValueError as error:
-        raise EnrolmentError(f"--server {arguments.server!r} must be HOST:PORT, or several with commas") from error
-    folder = arguments.pki or default_folder(arguments.role)
-    joined = await enrol(endpoints, token.strip(), arguments.role, arguments.name, folder)
-    print(f"joined as {joined.identity}; certificate, key and CA are in {folder}")
+        findings, _ = await checkup.look(engine)
+    finally:
+        engine.close()
+    try:
+        nics, addresses = cable_ends(await host_nics()), await host_addresses()
+    except NetworkError:
+        return findings  # the look at the kernel has told why
+    spare = {name: nic for name, nic in sorted(nics.items()) if name not in addresses}
+    states = [f"{name} (MTU {nic.mtu})" if nic.carrier else f"{name} ({'no carrier' if nic.up else 'down'})"
+              for name, nic in spare.items()]  # fmt: skip
+    text = f"NICs without an address, as nodes need them: {', '.join(states) or 'none'}"
+    if any(nic.up for nic in spare.values()):
+        return [*findings, Finding("ok", "NICs", text)]
+    return [*findings, Finding("fault", "NICs", text, "bring up those that lead to the switches (docs/install.md)")]
 
 
 async def run(config: Config) -> None:

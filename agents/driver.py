@@ -106,6 +106,10 @@ class HostDriver(ABC):
         """Prepare the host; called once before everything else. It must not need the engine."""
 
     @abstractmethod
+    async def checkup(self, *, tagged: bool) -> Mapping[str, Any]:
+        """Tell whether the host has what nodes need (`checkup` of the schema agent-answers); `tagged`: VLANs too."""
+
+    @abstractmethod
     async def close(self) -> None:
         """Let go of the host; its nodes run on."""
 

@@ -93,6 +93,16 @@ def parse_host_nics(text: str) -> dict[str, HostNic]:
     return {item["ifname"]: _host_nic(item) for item in links if item.get("ifname")}
 
 
+def parse_addresses(text: str) -> dict[str, list[str]]:
+    """Read the global addresses, by interface, of what `ip -j address show` printed."""
+    (links,) = _arrays(text, 1)
+    found = {
+        item["ifname"]: [info["local"] for info in item.get("addr_info", ()) if info.get("scope") == "global"]
+        for item in links
+    }
+    return {name: addresses for name, addresses in found.items() if addresses}
+
+
 def cable_ends(nics: Mapping[str, HostNic]) -> dict[str, HostNic]:
     """Return the interfaces on which a cable may hang: hardware, and a virtual cable that is in no bridge."""
     return {

@@ -11,7 +11,7 @@ from pathlib import Path
 from agents import attachment as plan
 from agents import vlan
 from agents.attachment import Standing
-from agents.facts import FACTS_BATCH, FACTS_BATCH6, Facts, HostNic, parse_facts, parse_host_nics
+from agents.facts import FACTS_BATCH, FACTS_BATCH6, Facts, HostNic, parse_addresses, parse_facts, parse_host_nics
 from agents.namespace import Namespace, in_thread
 from agents.shared import SharedReads
 from agents.spec import Attachment
@@ -42,17 +42,15 @@ class Network:
 
     async def host_nics(self) -> Mapping[str, HostNic]:
         """Return the host's interfaces by name. Raises NetworkError."""
-        return await self._reads.get("nics", _host_nics)
+        return await self._reads.get("nics", host_nics)
 
     async def reasons(self, attachment: Attachment, nics: Mapping[str, HostNic]) -> tuple[str, ...]:
         """Tell why a node cannot be attached here, in words for people. Raises NetworkError."""
         found = (*plan.nic_reasons(attachment, nics, ipv6=self.ipv6), *vlan.reasons(attachment, nics, self._alias))
         if found or self._makes_vlans or not vlan.needs_support(attachment, nics):
             return found
-        try:
-            await _run(["unshare", "--net", "ip", "-batch", "-"], vlan.PROBE, None)
-        except _BatchError as error:
-            return (vlan.NO_KERNEL_SUPPORT.format(why=error.why),)
+        if (why := await kernel_refuses(vlan.PROBE)) is not None:
+            return (vlan.NO_KERNEL_SUPPORT.format(why=why),)
         self._makes_vlans = True
         return ()
 
@@ -138,7 +136,22 @@ class Network:
                 await _ip_with_carrier(plan.nexthop_commands(attachment, standing, number), namespace)
 
 
-async def _host_nics() -> Mapping[str, HostNic]:
+async def kernel_refuses(batch: str) -> str | None:
+    """Return why lines of `ip` fail in a network namespace of their own, None if they do not. Raises NetworkError."""
+    try:
+        await _run(["unshare", "--net", "ip", "-batch", "-"], batch, None)
+    except _BatchError as error:
+        return error.why
+    return None
+
+
+async def host_addresses() -> Mapping[str, Sequence[str]]:
+    """Return the addresses of the host's interfaces that have any beyond their link. Raises NetworkError."""
+    return parse_addresses(await _ip(["-j", "address", "show"], None, None))
+
+
+async def host_nics() -> Mapping[str, HostNic]:
+    """Return the host's interfaces by name. Raises NetworkError."""
     return parse_host_nics(await _ip(["-j", "-d", "-s", "-s", "link", "show"], None, None))
 
 

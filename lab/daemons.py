@@ -162,8 +162,8 @@ class Daemons:
             return
         answer = self.call("token.create", {"role": "agent", "name": host, "ttl": TOKEN_LIFETIME})
         server = f"{self._settings.management_address(self.serving())}:{ENROL_PORT}"
-        arguments = ["join", "--server", server, "--name", host, "--token", "-", "--pki", str(pki)]
-        command = [script("odyssey-agent"), *arguments]
+        arguments = ["join", "--server", server, "--name", host, "--pki", str(pki)]
+        command = [script("odysseyctl"), *arguments]
         inside = netns.inside(self._settings.netns(host), command)
         run(inside, stdin=f"{answer['token']}\n", timeout=JOIN_TIMEOUT)
 
@@ -209,7 +209,7 @@ class Daemons:
 
     def _agent(self, host: str) -> Process:
         directory = bootstrap.agent_directory(self._settings, host)
-        words = ["odyssey-agent", "run", "--config", str(directory / "agent.toml")]
+        words = ["odyssey-agent", "--config", str(directory / "agent.toml")]
         return self._daemon(f"agent-{host}", directory, host, words, log=directory.parent / "agent.log")
 
     def _daemon(self, name: str, directory: Path, place: str, words: list[str], log: Path | None = None) -> Process:

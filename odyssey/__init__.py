@@ -1,4 +1,2 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Odyssey, the orchestrator: model, planning, services, state, security, API, odysseyctl and the lab."""
-
-__version__ = "0.1.0"
+"""Odyssey, the orchestrator: model, planning, services, state, security, API and odysseyctl."""

@@ -28,6 +28,7 @@ from odyssey.state.opening import make_store, require_own
 from odyssey.state.store import FencedError, LeaseHeldError, LostError, StoreError, StoreUnusableError
 from rdmp import daemon
 from rdmp.certificates import OwnCertificate
+from rdmp.checkup import Finding
 from rdmp.enrolment import own_identity, pki_files
 from rdmp.hub import Hub
 from rdmp.listener import listen_tcp
@@ -46,11 +47,29 @@ def main() -> None:
     """Entry point of `odysseyd`."""
     unusable = (StoreUnusableError, LeaseHeldError, CaError)
     parser = argparse.ArgumentParser(prog="odysseyd", description="Odyssey's orchestrator daemon.")
-    daemon.config_option(parser, Config)
+    daemon.add_options(parser, Config)
     parser.add_argument("--import", dest="file", type=Path, help="write this backup into the empty store, and end")
     given = parser.parse_args()
+    if given.check:
+        daemon.check(given.config, Config, "orchestrator", _examine)
     with daemon.exits("odysseyd", unusable, (StoreError,)):
         daemon.start(given.config, Config, _run if given.file is None else functools.partial(import_file, given.file))
+
+
+async def _examine(config: Config) -> list[Finding]:
+    """What only odysseyd needs; no token and no database is asked. Raises ConfigError."""
+    roles_of(config)
+    make_store(config)
+    if config.ca_dir is None:
+        remedy = "copy the CA here, and name it as ca_dir"
+        return [Finding("warning", "CA", "it has no CA: while it leads, nobody can join or renew", remedy)]
+    try:
+        authority = CertificateAuthority.load(config.ca_dir)
+    except CaError as error:
+        text = str(error).partition("; ")[0]
+        remedy = f"put your copy of the CA back; then: chown -R odyssey: {config.ca_dir}; chmod 0600 {config.ca_dir}/*"
+        return [Finding("fault", "CA", text, remedy)]
+    return [Finding("ok", "CA", f"the CA is good until {authority.certificate.not_valid_after_utc:%Y-%m-%d}")]
 
 
 async def _run(config: Config) -> None:

@@ -14,6 +14,7 @@ from odyssey.api.alerts import Alerts
 from odyssey.api.audit import Audit
 from odyssey.api.bus import Bus
 from odyssey.api.cabling import Cabling
+from odyssey.api.checkup import Checkup
 from odyssey.api.deciding import Deciding
 from odyssey.api.events import EventQueries
 from odyssey.api.fabric import Fabric
@@ -171,7 +172,7 @@ class Leader:
             calls, Secrets(view, questions, self.couriers, calls), alarms, self.bus, cabling, self.queries,
             Fabric(view, questions, alarms), Volumes(view, questions), ImageQueries(view, questions, self.images),
             EventQueries(self.events), Deciding(self.decider, self.events),
-            Scaling(self.scaler, self.decider, questions),
+            Scaling(self.scaler, self.decider, questions), Checkup(view, questions, hub, alarms),
         ]  # fmt: skip
         runs = Runs(engine, hub, config.limits.run_time)
         self.inside = Inside(view, self.events, hub, self.roles, runs, engine.starting, self.audit.recorder)

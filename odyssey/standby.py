@@ -14,7 +14,6 @@ from dataclasses import replace
 from prometheus_client import Metric
 
 import schemas
-from odyssey import __version__
 from odyssey.api.method import Answer, Asked, Params, Progress, answers, methods_of
 from odyssey.api.roles import AccessRole, Permission, authorise
 from odyssey.api.standing import away_alarm, figures, own_status, row
@@ -38,6 +37,7 @@ from rdmp.rpc import RpcError, check_call
 from rdmp.streams import Stream
 from rdmp.texts import clip
 from rdmp.tls import Caller, Identity, IdentityError
+from rdmp.version import __version__
 
 _log = logging.getLogger("odysseyd")
 OPEN_SECONDS = 1.0

@@ -6,16 +6,19 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import json
 import sys
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
-from rdmp.enrolment import own_identity, pki_files
-from rdmp.process import FolderHeldError, log_to_stderr, notify, only_one, stop_signal
+from rdmp.checkup import Finding, of_daemon
+from rdmp.enrolment import enrolment_ports, own_identity, pki_files
+from rdmp.process import FolderHeldError, beat, keep_telling, log_to_stderr, notify, only_one, stop_signal
 from rdmp.revocation import Revoked
 from rdmp.settings import ConfigError, MemberSettings, Settings, load
 from rdmp.tls import IdentityError
+from rdmp.version import __version__
 
 if TYPE_CHECKING:
     from rdmp.metrics_server import Ask
@@ -24,6 +27,7 @@ if TYPE_CHECKING:
 
 S = TypeVar("S", bound=Settings)
 Run = Callable[[S], Coroutine[Any, Any, None]]
+Examine = Callable[[S], Awaitable[Iterable[Finding]]]
 Errors = tuple[type[Exception], ...]
 EXIT_CONFIG = 78
 """EX_CONFIG of sysexits.h: a restart does not help."""
@@ -31,27 +35,57 @@ EXIT_FAILED = 1
 
 
 def main(
-    program: str, description: str, kind: type[S], run: Run[S], unusable: Errors = (), failed: Errors = ()
-) -> None:
-    """Entry point of a daemon that has no commands; for the errors see ``exits``."""
+    program: str, description: str, kind: type[S], run: Run[S], unusable: Errors = (), failed: Errors = (),
+    examine: Examine[S] | None = None,
+) -> None:  # fmt: skip
+    """Entry point of a participant's daemon; for the errors see ``exits``, for ``examine`` see ``check``."""
     parser = argparse.ArgumentParser(prog=program, description=description)
-    config_option(parser, kind)
+    add_options(parser, kind)
     arguments = parser.parse_args()
+    if arguments.check:
+        check(arguments.config, kind, kind.NAME, examine)
     with exits(program, unusable, failed):
         start(arguments.config, kind, run)
 
 
-def config_option(parser: argparse.ArgumentParser, kind: type[Settings]) -> None:
-    """Add ``--config``."""
+def add_options(parser: argparse.ArgumentParser, kind: type[Settings]) -> None:
+    """Add ``--config``, ``--check`` and ``--version``."""
     default = Path(f"/etc/odyssey/{kind.NAME}.toml")
     parser.add_argument("--config", type=Path, default=default, help="TOML file (default: %(default)s)")
+    text = "start nothing: look at the file and at all that it needs, tell it as JSON, and exit with 1 at a fault"
+    parser.add_argument("--check", action="store_true", help=text)
+    parser.add_argument("--version", action="version", version=f"%(prog)s {__version__}")
 
 
 def start(path: Path, kind: type[S], run: Run[S]) -> None:
     """Run a daemon with the settings of a file."""
     config = load(path, kind)
     log_to_stderr(config.log_level)
-    asyncio.run(run(config))
+
+    async def live() -> None:
+        beating = asyncio.create_task(beat(), name="watchdog")
+        try:
+            await run(config)
+        finally:
+            beating.cancel()
+
+    asyncio.run(live())
+
+
+def check(path: Path, kind: type[S], role: str, examine: Examine[S] | None) -> NoReturn:
+    """Print the findings of a daemon that need not run, and end; ``examine`` gives those that only it has."""
+
+    async def findings() -> list[Finding]:
+        config = load(path, kind)
+        own = await examine(config) if examine is not None else ()
+        return [Finding("ok", "configuration", f"{path} can be used"), *await of_daemon(config, role), *own]
+
+    try:
+        found = asyncio.run(findings())
+    except ConfigError as error:
+        found = [Finding("fault", "configuration", str(error), "mend that file (docs/configuration.md)")]
+    print(json.dumps({"findings": [one.to_json() for one in found]}, indent=2))
+    sys.exit(EXIT_FAILED if any(one.result == "fault" for one in found) else 0)
 
 
 @contextlib.contextmanager
@@ -99,7 +133,7 @@ class Member:
             await self._take_part(participant, work)
 
     async def _take_part(self, participant: Participant, work: Coroutine[Any, Any, None]) -> None:
-        from rdmp.renewal import Renewer, enrolment_ports
+        from rdmp.renewal import Renewer
         from rdmp.runner import ParticipantRunner  # odysseyd is no participant, and starts without
 
         config = self._config
@@ -112,6 +146,7 @@ class Member:
         others = [asyncio.create_task(self._stop.wait(), name="stop"), asyncio.create_task(work, name="work")]
         renewer = Renewer(config.pki_dir, runner.call, config.enrolment or enrolment_ports(config.orchestrators))
         others.append(asyncio.create_task(renewer.run(), name="renewal"))
+        others.append(asyncio.create_task(keep_telling(runner.standing), name="status"))
         done, _ = await asyncio.wait([running, *others], return_when=asyncio.FIRST_COMPLETED)
         notify("STOPPING=1")
         for task in others:

@@ -12,7 +12,7 @@ import asyncio
 import re
 import ssl
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -76,6 +76,11 @@ def default_folder(role: str) -> Path:
         case "operator" | "publisher":
             return Path.home() / ".config/odyssey" / role
     return SYSTEM_FOLDER / role
+
+
+def enrolment_ports(orchestrators: Sequence[Endpoint]) -> tuple[Endpoint, ...]:
+    """Return where orchestrators enrol unless something else is known: 7421 follows 7420."""
+    return tuple(replace(one, port=one.port + 1) for one in orchestrators if one.kind == "tls" and one.port < 65535)
 
 
 async def enrol(endpoint: Endpoint | Sequence[Endpoint], token: str, role: str, name: str, folder: Path) -> Enrolled:

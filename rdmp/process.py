@@ -11,12 +11,18 @@ import os
 import signal
 import socket
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 from rdmp.printable import harmless
 from rdmp.texts import decoded
+
+BEAT_SECONDS = 2.0
+"""Between two signs of life. `odysseyctl doctor` looks at the last one, long before the unit's watchdog does."""
+STATUS_SECONDS = 0.5
+CONNECTED = "Connected to "
+"""Begins the status of a participant that an orchestrator has let in."""
 
 
 class FolderHeldError(Exception):
@@ -68,6 +74,25 @@ def notify(state: str) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sender:
         sender.connect(address)
         sender.sendall(state.encode())
+
+
+async def beat() -> None:
+    """Show the service manager's watchdog that the event loop turns, for ever; nothing where none is watching."""
+    while "WATCHDOG_USEC" in os.environ:
+        with contextlib.suppress(OSError):  # no descriptor at the moment: the next one counts
+            notify("WATCHDOG=1")
+        await asyncio.sleep(BEAT_SECONDS)
+
+
+async def keep_telling(status: Callable[[], str]) -> None:
+    """Keep the line that `systemctl status` shows as ``status`` gives it, for ever."""
+    told = ""
+    while True:
+        with contextlib.suppress(OSError):
+            if (now := " ".join(harmless(status()).split())) != told:
+                notify(f"STATUS={now}")
+                told = now
+        await asyncio.sleep(STATUS_SECONDS)
 
 
 class _Formatter(logging.Formatter):

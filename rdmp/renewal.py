@@ -12,7 +12,6 @@ import logging
 import random
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -35,11 +34,6 @@ RETRY_SECONDS = 60.0
 FAILURES = (RpcError, EnrolmentError, OSError, ValueError)
 
 _log = logging.getLogger(__name__)
-
-
-def enrolment_ports(orchestrators: Sequence[Endpoint]) -> tuple[Endpoint, ...]:
-    """Return where orchestrators enrol unless something else is known: 7421 follows 7420."""
-    return tuple(replace(one, port=one.port + 1) for one in orchestrators if one.kind == "tls" and one.port < 65535)
 
 
 class Renewer:

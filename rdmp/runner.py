@@ -42,12 +42,14 @@ from rdmp.participant_table import (
     SetTimer,
     Write,
 )
+from rdmp.process import CONNECTED
 from rdmp.results import storable
 from rdmp.revocation import Revoked
 from rdmp.rpc import PeerAbsent, ProgressSender, RpcError, check_call
 from rdmp.session import Session
 from rdmp.streams import Stream
 from rdmp.tls import Identity, TlsFiles
+from rdmp.version import __version__
 
 Json = Mapping[str, Any]
 _log = logging.getLogger(__name__)
@@ -191,6 +193,12 @@ class ParticipantRunner:
             del self._sessions[name]
             self._apply(self._core.disconnected(name))
 
+    def standing(self) -> str:
+        """Tell people to whom it is connected, or why to nobody."""
+        if connected := [str(link.endpoint) for link in self._links if link.session is not None]:
+            return f"{CONNECTED}{', '.join(connected)}"
+        return f"Not connected: {'; '.join(filter(None, (link.why for link in self._links))) or 'it is trying'}"
+
     async def answer(self, method: str, params: Json, progress: ProgressSender) -> Json:
         """Answer a call of an orchestrator; ``vitals`` needs nobody but this process (bytes of the journal's disk)."""
         if method not in ("observe", "status", "journal", "vitals", "revoked"):
@@ -205,7 +213,8 @@ class ParticipantRunner:
             return await self._tell_journal(tuple(params.get("without", ())), progress)
         if method == "vitals":
             disk = shutil.disk_usage(self._journal.path.parent)
-            return {"disk": {"path": str(self._journal.path.parent), "free": disk.free, "size": disk.total}}
+            room = {"path": str(self._journal.path.parent), "free": disk.free, "size": disk.total}
+            return {"disk": room, "release": __version__, "time": time.time()}
         tx = params["tx"]
         return {"journal": self._core.status(tx), "participant": await self._participant.status(tx)}
 
@@ -399,26 +408,27 @@ class _Link(Dialler):
         self._runner = runner
         self._name = ""
         self.session: Session | None = None
+        self.why = ""
+        """Why the last try failed."""
         self._lost = asyncio.Event()
 
     async def keep(self) -> None:
         """Connect, and connect again after each loss, with a jittered bounded back-off."""
         delay = self.limits.reconnect_min
-        told = ""
         while True:
             self._lost.clear()
             closed = False
             try:
                 await self.dial(self._runner.epoch())
-                told = ""
+                self.why = ""
                 began = time.monotonic()
                 await self._lost.wait()
                 if time.monotonic() - began > self.limits.reconnect_max:
                     delay = self.limits.reconnect_min  # one that ends at once again is not a success
             except (RpcError, OSError, ValueError) as error:
                 closed = isinstance(error.__cause__, OSError) and not isinstance(error.__cause__, ssl.SSLError)
-                if str(error) != told:  # the same reason again is no news
-                    told = str(error)
+                if str(error) != self.why:  # the same reason again is no news
+                    self.why = str(error)
                     _log.warning("%s; trying again", error)
             await (self._stand_by if closed else asyncio.sleep)(delay * random.uniform(0.5, 1.0))
             delay = min(2 * delay, self.limits.reconnect_max)

@@ -25,6 +25,7 @@ ALLOWED: Mapping[str, frozenset[str]] = {
     "controller": frozenset({"rdmp", "schemas"}),
     "agents": frozenset({"rdmp", "schemas"}),
     "lab": frozenset({"odyssey", "rdmp", "schemas"}),
+    "release": frozenset({"lab"}),
     "node": frozenset(),
 }
 

@@ -13,6 +13,7 @@ from typing import Any
 
 from agents.connections import Connections, count
 from agents.control import ask
+from agents.docker import checkup
 from agents.docker.commands import Commands
 from agents.docker.containers import SANDBOX, TX, WORKLOAD, Listed, Owner, Policy, health_command, sandbox_name
 from agents.docker.copies import Copies
@@ -43,7 +44,7 @@ from agents.files import NodeFiles, VolumeNotes
 from agents.health import Probe, probe
 from agents.inside import Inside
 from agents.namespace import Namespace, in_thread
-from agents.network import Network
+from agents.network import Network, host_addresses
 from agents.nics import NicWatch
 from agents.plugs import Plugs
 from agents.secrets import Secrets
@@ -397,6 +398,12 @@ class DockerDriver(HostDriver):
         images, nics = await together(self._engine.images(), self._nics.observe())
         engine = {"version": self._info["ServerVersion"], "liveRestore": bool(self._info.get("LiveRestoreEnabled"))}
         return HostFacts(images=images, engine=engine, nics=nics)
+
+    @as_node_errors
+    async def checkup(self, *, tagged: bool) -> Mapping[str, Any]:
+        findings, info = await checkup.look(self._engine, tagged=tagged)
+        size = {"cpus": info["NCPU"], "memoryMiB": info["MemTotal"] >> 20} if info else {}
+        return {"findings": [one.to_json() for one in findings], "addresses": await host_addresses(), **size}
 
     def events(self) -> AsyncGenerator[NodeEvent, None]:
         return EventStream(self._engine, self._owner).events()

@@ -143,6 +143,16 @@ class DockerEngine:
         result: Mapping[str, Any] = await self.run("ask for the engine's settings", lambda client: client.info())
         return result
 
+    async def prompt_info(self, seconds: float) -> Mapping[str, Any]:
+        """The same by a connection of its own, which waits for no other call, and for the engine only `seconds`."""
+
+        def ask() -> Mapping[str, Any]:
+            with self.new_client(seconds) as client:
+                result: Mapping[str, Any] = _translated(client.info, f"ask the Docker engine at {self.url}")
+                return result
+
+        return await asyncio.to_thread(ask)
+
     async def inspect(self, container: str) -> Mapping[str, Any] | None:
         """Return a container by name or id, None if there is none."""
         return await self._found(f"inspect container {container}", lambda client: client.inspect_container(container))

@@ -61,6 +61,8 @@ class Queries:
                 return await self.flows(params["switch"], params.get("owner"))
             case "switches":
                 return {"switches": self.switches()}
+            case "connections":
+                return self._switches.connections()
             case "standing":
                 return self.standing()
             case "intent":

@@ -15,6 +15,8 @@ from controller.intent.fabric import Inventory
 Publish = Callable[[str, Mapping[str, Any]], None]
 _log = logging.getLogger(__name__)
 REFUSED_AGAIN_SECONDS = 60.0
+LATELY = 20
+"""Refusals that one answer names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +68,13 @@ class Admission:
             self._told[about] = now
             _log.warning("connection from %s refused: %s", address, reason)
             self._publish("switch.refused", {"address": address, "reason": reason})
+
+    def lately(self) -> dict[str, dict[str, str]]:
+        """Return, by address, who was turned away within the last minutes, and why at last."""
+        now = time.monotonic()  # one that keeps trying is told, and so noted, only once in a while
+        fresh = [about for about, when in self._told.items() if now - when < 2 * REFUSED_AGAIN_SECONDS]
+        named = ((address.rpartition("(")[2], reason) for address, reason in fresh[-LATELY:])
+        return {address: {"address": address, "reason": reason} for address, reason in named}
 
     def why(self, switch: str) -> str | None:
         """Return why a switch is refused; None where it was not of late."""

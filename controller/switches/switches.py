@@ -403,6 +403,22 @@ class Switches:
         """Return how many switches of the intent are connected."""
         return sum(self.connection(name) is not None for name in self._target().tables)
 
+    def connections(self) -> dict[str, Any]:
+        """Return what each device says that is let in, in the inventory or not, and who else was turned away."""
+        switches = {
+            one.name: {
+                "address": _far(one).rpartition("(")[2], "datapathId": f"{one.channel.datapath_id:016x}",
+                "ports": [
+                    {"port": number, "name": port.name, "up": port.up}
+                    for number, port in sorted((self.ports.states(one.name) or {}).items())
+                ],
+            }
+            for one in self._recognisable()
+        }  # fmt: skip
+        let_in = {one["address"] for one in switches.values()}
+        refused = {address: one for address, one in self.admission.lately().items() if address not in let_in}
+        return {"switches": switches, "refused": refused}
+
     def report(self) -> dict[str, Any]:
         """Return the state of each switch as in the controller's observation."""
         compilation = self._target()

@@ -65,18 +65,25 @@ class Alarms:
 
     async def now(self, platform: str | None = None) -> Answer:
         """The same for others in this process."""
-        sight = await self._look()
-        own = [alarm for source in self.sources for alarm in source()]
-        found = alarms_of(sight, own) if platform is None else alarms_of_platform(sight, platform)
+        sight = await self.look()
+        found = self.of(sight) if platform is None else alarms_of_platform(sight, platform)
         return {"alarms": [alarm.to_json() for alarm in found]}
+
+    def of(self, sight: Sight) -> Sequence[Alarm]:
+        """All that is wrong in a sight, and with odysseyd itself."""
+        return alarms_of(sight, [alarm for source in self.sources for alarm in source()])
 
     async def _vitals(self, names: Collection[str]) -> dict[str, Told]:
         """What each daemon tells of itself; whoever refuses to (a release before this one) is alive."""
 
         async def ask(name: str) -> Told:
             try:
+                asked = time.time()
                 answer = await self._hub.call(name, "vitals", {}, VITALS_SECONDS)
-                return answer if schemas.valid("agent-answers#/properties/vitals", answer) else {}
+                if not schemas.valid("agent-answers#/properties/vitals", answer):
+                    return {}
+                doubt = (time.time() - asked) / 2
+                return {**answer, "ahead": answer.get("time", asked) - asked - doubt, "doubt": doubt}
             except RpcTimeout as error:
                 return Silence(error.message)
             except RpcError:
@@ -98,7 +105,8 @@ class Alarms:
         controllers: Sequence[Mapping[str, Any]] = self._controllers()["controllers"]
         return controllers
 
-    async def _look(self) -> Sight:
+    async def look(self) -> Sight:
+        """Ask everybody."""
         await self._all_back()
         before = dict(self._view.documents)
         connected = frozenset(self._hub.connected("agent", *PARTICIPANTS))

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from odyssey import __version__
 from odyssey.api.method import Answer, Asked, Params, answers
 from odyssey.api.standing import away_alarm, figures, own_status, row
 from odyssey.holder import enrol_address
@@ -22,6 +21,7 @@ from odyssey.state.decisions import STATE
 from odyssey.state.store import FencedError, Holder, Outage
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
+from rdmp.version import __version__
 
 LOOK_SECONDS = 0.25
 SKEW_SECONDS = 60.0

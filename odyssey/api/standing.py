@@ -8,10 +8,10 @@ from dataclasses import asdict
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from odyssey import __version__
 from odyssey.api.method import Answer
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.state.store import Holder, Standing
+from rdmp.version import __version__
 
 
 def own_status(me: Holder, standing: Standing, *, leads: bool) -> Answer:

@@ -26,18 +26,17 @@ def show_alarms(out: Output, alarms: Sequence[Mapping[str, Any]]) -> None:
         return
     counts = Counter(alarm["severity"] for alarm in alarms)
     out.line("Wrong now: " + ", ".join(f"{counts[one]} {one}" for one in SEVERITIES if counts[one]))
-    width = shutil.get_terminal_size().columns
     for alarm in alarms:
-        for line, colour in _lines(alarm, width, time.time()):
-            out.line(line, colour)
+        since = f" (for {seconds(max(0.0, time.time() - alarm['since']))})" if alarm.get("since") else ""
+        out.lines(labelled(alarm["severity"], _COLOURS.get(alarm["severity"]), alarm["text"] + since, alarm["remedy"]))
 
 
-def _lines(alarm: Mapping[str, Any], width: int, now: float) -> Iterator[tuple[str, str | None]]:
-    severity = str(alarm["severity"])
-    since = f" (for {seconds(max(0.0, now - alarm['since']))})" if alarm.get("since") else ""
-    for place, line in enumerate(_wrapped(f"{alarm['text']}{since}", width)):
-        yield f"{'' if place else severity:<{len(_INDENT)}}{line}", _COLOURS.get(severity)
-    for line in _wrapped(f"-> {alarm['remedy']}", width):
+def labelled(label: str, colour: str | None, text: str, remedy: str = "") -> Iterator[tuple[str, str | None]]:
+    """The lines of a text behind its label, and of its remedy, as wide as the terminal; each with its colour."""
+    width = shutil.get_terminal_size().columns
+    for place, line in enumerate(_wrapped(text, width)):
+        yield f"{'' if place else label:<{len(_INDENT)}}{line}", colour
+    for line in _wrapped(f"-> {remedy}", width) if remedy else ():
         yield f"{_INDENT}{line}", None
 
 

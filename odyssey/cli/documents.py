@@ -6,6 +6,7 @@ from __future__ import annotations
 import base64
 import json
 import math
+import re
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from schemas import json_path
 
 LARGEST = 2 * 1024 * 1024
 """Bytes of a document; an RDMP message holds 4 MiB."""
+_STRING_OR_COMMENT = re.compile(r'"(?:[^"\\\n]|\\.)*+"?|//.*')
 
 
 def read_document(app: App, name: str) -> dict[str, Any]:
@@ -44,13 +46,18 @@ def read_json(app: App, name: str) -> Any:
     if len(content) > LARGEST:
         raise Failure(f"{label} is larger than {LARGEST} bytes", Exit.REFUSED)
     try:
-        return json.loads(decoded(content), object_pairs_hook=_unique, parse_float=_finite)
+        return json.loads(uncommented(decoded(content)), object_pairs_hook=_unique, parse_float=_finite)
     except json.JSONDecodeError as error:
         where = f"line {error.lineno}, column {error.colno}"
         advice = "odysseyctl platform import reads compose files" if label.endswith((".yaml", ".yml")) else ""
         raise Failure(f"{label} is no JSON: {where}: {error.msg}", Exit.REFUSED, advice=advice) from error
     except (ValueError, RecursionError) as error:
         raise Failure(f"{label} is no JSON: {error}", Exit.REFUSED) from error
+
+
+def uncommented(text: str) -> str:
+    """A text without its comments, each from `//` to the end of its line; all else keeps its line and column."""
+    return _STRING_OR_COMMENT.sub(lambda found: "" if found[0].startswith("/") else found[0], text)
 
 
 def read_platform(app: App, name: str) -> dict[str, Any]:

@@ -13,12 +13,12 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from odyssey import __version__
 from odyssey.cli.app import App, output_option
 from odyssey.cli.exits import Exit, Failure, unwritten
 from odyssey.cli.interrupt import Undisturbed
 from odyssey.cli.parameters import DEFAULT_RECONNECT, duration
 from rdmp.texts import similar
+from rdmp.version import __version__
 
 _EPILOG = (
     "Exit codes: 0 done, 1 a plan would change something, 2 usage, 3 refused (nothing was done), 4 failed, "
@@ -33,7 +33,7 @@ VARIABLE = "_ODYSSEYCTL_COMPLETE"
 _COMMANDS = (
     "platform", "network", "rollout", "node", "exec", "run", "logs", "cp", "explain", "volume", "image", "secret",
     "host", "deciding", "inventory", "switch", "netconf", "fabric", "path", "events", "tx", "call", "bus", "status",
-    "top", "store", "ca", "session", "audit", "completion",
+    "top", "store", "ca", "session", "audit", "setup", "join", "doctor", "completion",
 )  # fmt: skip
 """The commands in the order of `--help`; each is a name in the module of `odyssey.cli.commands` that is called so."""
 _ELSEWHERE = {"call": "odyssey.cli.commands.tx", "run": "odyssey.cli.commands.exec", "lab": "lab.commands"}

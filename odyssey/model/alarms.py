@@ -29,14 +29,11 @@ from odyssey.model.sight import (
     shortened,
 )
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
+from rdmp.checkup import FULL_DISK, LOW_DISK
 from rdmp.roles import reserved_role
 from rdmp.texts import named, plural
 from rdmp.tls import Certificate, Identity
 
-LOW_DISK = 1 << 30
-"""Bytes free where a daemon keeps its journal, below which it is told."""
-FULL_DISK = 100 << 20
-"""Below so many it will soon end."""
 RESTART_SECONDS = 120.0
 """How long it is told that a node ended. Docker waits a minute at most before it starts one again."""
 WAIT_SECONDS = 30.0

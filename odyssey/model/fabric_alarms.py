@@ -69,7 +69,7 @@ def _away(sight: Sight, name: str) -> Alarm:
     ends = [key for key, port in sight.ports_to(name) if port["up"] is False]
     hangs = name in sight.hung
     state = ", though its cables have a carrier: it may hang" if hangs else ", and its cables are dead" if ends else ""
-    remedy = "look at its power and its way to the controller; odysseyctl events --topic switch.refused"
+    remedy = "look at its power and its way to the controller (TCP port 6653); odysseyctl events --topic switch.refused"
     remedy += " tells if it was refused"
     if refused := sight.switches[name].get("refused"):
         state = f"; it was refused: {shortened(refused)}"
@@ -111,7 +111,11 @@ def ports(sight: Sight) -> Iterator[Alarm]:
 
 
 def cables(sight: Sight) -> Iterator[Alarm]:
-    remedy = "put the cable right, or apply an inventory that says where it is (odysseyctl switch cabling)"
+    misplaced = "put the cable right, or apply an inventory that says where it is (odysseyctl switch cabling)"
+    remedies = {
+        "dead": "look at the cable and the optics at both of its ends",
+        "narrow": "raise the MTU at both ends of the cable, or lower that of the inventory",
+    }
     for cable in sight.cables:
         if cable["state"] in CABLE_FAULTS:
             subject, far = _end(cable["at"]), _end(cable["expected"])
@@ -119,8 +123,7 @@ def cables(sight: Sight) -> Iterator[Alarm]:
             if dead and not sight.unused.isdisjoint((_switch(subject), _switch(far))):
                 continue
             yield Alarm(
-                Severity.MAJOR, subject, shortened(cable["text"]),
-                "look at the cable and the optics at both of its ends" if dead else remedy,
+                Severity.MAJOR, subject, shortened(cable["text"]), remedies.get(cable["state"], misplaced),
                 affects=(subject, far) if dead else (),
             )  # fmt: skip
 

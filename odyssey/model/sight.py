@@ -56,7 +56,8 @@ class Sight:
     agents: Mapping[str, Told] = field(default_factory=dict)
     """By host, what each connected agent observes."""
     vitals: Mapping[str, Told] = field(default_factory=dict)
-    """By participant, and of odysseyd, what a daemon tells of itself alone: `disk`, where its journal lies."""
+    """By participant, and of odysseyd, what a daemon tells of itself alone: `disk`, where its journal lies; its
+    `release` and `time`, and by how many seconds that is `ahead` of ours, give or take `doubt`."""
     fabric: Told = field(default_factory=dict)
     """The controller's answer to `fabric`."""
     cables: Sequence[Json] = ()

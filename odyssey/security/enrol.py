@@ -158,7 +158,7 @@ class EnrolServer:
             async with asyncio.timeout(self._limits.lifetime):
                 await self._converse(connection, address)
         except (OSError, TimeoutError, ssl.SSLError, EOFError) as error:
-            _log.info("enrolment: connection from %s ended: %s", address, error or type(error).__name__)
+            _log.info("enrolment: connection from %s ended: %s", address, str(error) or type(error).__name__)
         finally:
             key = rate_key(address)
             self._addresses[key] -= 1

@@ -25,7 +25,8 @@ def carry_out(scenario: Scenario, options: Options) -> Report:
         lab = Lab(settings)
         lab.down()
         try:
-            lab.up(_tell, prepare=lambda: scenario.prepare(lab, options))
+            if not scenario.brings_machines:
+                lab.up(_tell, prepare=lambda: scenario.prepare(lab, options))
             return asyncio.run(scenario.run(lab, options, _tell))
         except (WorldError, LabError) as error:
             return Report({"seed": options.seed}, (str(error),))

@@ -42,6 +42,8 @@ class Scenario(ABC):
     title: ClassVar[str]
     store: ClassVar[str] = SQLITE
     """That of its lab."""
+    brings_machines: ClassVar[bool] = False
+    """Then the lab stays down."""
 
     def prepare(self, lab: Lab, options: Options) -> None:  # noqa: B027
         """Change what has to be changed before the first start: the CA is there, no daemon runs."""

@@ -19,6 +19,8 @@ from odyssey.security.ca import CertificateAuthority
 from odyssey.security.enrol import EnrolServer, enrol_context
 from odyssey.security.tokens import JoinTokens
 from rdmp.decisionlog import MemoryDecisionLog
+from rdmp.endpoints import Endpoint
+from rdmp.enrolment import EnrolmentError, enrol
 from rdmp.events import MemoryEventLog
 from rdmp.hub import Hub
 from rdmp.records import TxRecord
@@ -105,16 +107,12 @@ reconnect_max = 0.2
 
     async def join(self) -> str:
         token = await self.tokens.create("agent", "h1")
-        server = f"127.0.0.1:{self.enrol_port}"
-        code, output = await self.command(
-            "join", "--server", server, "--name", "h1", "--token", token.text, "--pki", f"{self.folder}/pki"
-        )
-        assert code == 0, output
-        return output
+        server = Endpoint("tls", "127.0.0.1", self.enrol_port)
+        return str((await enrol(server, token.text, "agent", "h1", self.folder / "pki")).identity)
 
     async def start(self) -> None:
         """Start the agent and wait until it is connected."""
-        command = (*self.wrapper, *COMMAND, "run", "--config", f"{self.folder}/agent.toml")
+        command = (*self.wrapper, *COMMAND, "--config", f"{self.folder}/agent.toml")
         with (self.folder / "agent.log").open("ab") as log:
             self.process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, stdout=log, stderr=log)
         await until(lambda: any(peer.name == "h1" for peer in self.hub.peers()))
@@ -159,7 +157,7 @@ def adding(number: int, **changes: Any) -> dict[str, Any]:
 
 
 async def test_a_host_joins_and_takes_part(site: Site, host: DockerHost) -> None:
-    assert "joined as odyssey://test/agent/h1" in await site.join()
+    assert await site.join() == "odyssey://test/agent/h1"
     assert (site.folder / "pki/key.pem").stat().st_mode & 0o777 == 0o600
     await site.start()
     done = await site.transact("t1", adding(1))
@@ -253,24 +251,21 @@ async def test_the_death_of_a_node_reaches_the_orchestrator(site: Site, host: Do
 async def test_a_second_agent_of_the_same_host_is_refused(site: Site) -> None:
     await site.join()
     await site.start()
-    code, output = await site.command("run", "--config", f"{site.folder}/agent.toml")
+    code, output = await site.command("--config", f"{site.folder}/agent.toml")
     assert code == 78 and f"another agent holds {site.folder}/state; stop it first" in output
 
 
 async def test_what_cannot_start_says_why(site: Site) -> None:
-    code, output = await site.command("run", "--config", f"{site.folder}/agent.toml")
+    code, output = await site.command("--config", f"{site.folder}/agent.toml")
     assert code == 78 and "this host has not joined" in output
     (site.folder / "bad.toml").write_text("[agent]\norchestrators = []\n")
-    code, output = await site.command("run", "--config", f"{site.folder}/bad.toml")
+    code, output = await site.command("--config", f"{site.folder}/bad.toml")
     assert code == 78 and "[agent] orchestrators: found [], must be a list of endpoints" in output
 
 
 async def test_a_token_of_another_cluster_is_seen_before_anything_is_sent(site: Site, tmp_path: Path) -> None:
     other = CertificateAuthority.create(tmp_path / "other", CLUSTER)
     token = await JoinTokens(MemoryTokenStore(), CLUSTER, other.fingerprint).create("agent", "h1")
-    server = f"127.0.0.1:{site.enrol_port}"
-    code, output = await site.command(
-        "join", "--server", server, "--name", "h1", "--token", token.text, "--pki", f"{tmp_path}/new"
-    )
-    assert code == 1 and "shows another CA than the one in the token" in output
+    with pytest.raises(EnrolmentError, match="shows another CA than the one in the token"):
+        await enrol(Endpoint("tls", "127.0.0.1", site.enrol_port), token.text, "agent", "h1", tmp_path / "new")
     assert not (tmp_path / "new").exists()

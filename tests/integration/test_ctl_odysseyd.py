@@ -179,7 +179,7 @@ async def test_a_join_token_is_of_this_cluster(desk: Desk) -> None:
     answer = await desk.json("host", "join", "h9", "--enrol", "192.0.2.1:7421")
     fingerprint = CertificateAuthority.load(desk.orchestra.folder / "ca").fingerprint
     assert answer["token"].startswith(f"ODY1-{fingerprint}-")
-    assert answer["command"] == f"ODYSSEY_TOKEN={answer['token']} odyssey-agent join --server 192.0.2.1:7421 --name h9"
+    assert answer["command"] == f"ODYSSEY_TOKEN={answer['token']} odysseyctl join --server 192.0.2.1:7421 --name h9"
     await desk.run("host", "join", "../h9", code=3)
 
 

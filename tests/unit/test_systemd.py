@@ -76,7 +76,7 @@ def test_systemd_tries_again_after_a_full_disk_but_not_with_a_damaged_journal(
     monkeypatch.setattr(daemon, "load", lambda *_: SimpleNamespace(log_level="INFO"))
     monkeypatch.setattr(daemon, "log_to_stderr", lambda _: None)  # it is for the whole process
     monkeypatch.setattr(module, "run", fail)
-    monkeypatch.setattr("sys.argv", ["daemon", *(["run"] if name == "agents.daemon" else [])])
+    monkeypatch.setattr("sys.argv", ["daemon"])
     with pytest.raises(SystemExit) as ended:
         module.main()
     assert ended.value.code == code

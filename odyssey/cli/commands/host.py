@@ -149,7 +149,7 @@ def rm(app: App, /, name: str, lost: bool, **options: Any) -> None:
 
 def join_command(name: str, token: str, server: str | None, role: str) -> str:
     """The exact command for the newcomer."""
-    words = ["odyssey-agent", "join", "--server", server or f"HOST:{ENROL_PORT}", "--name", name]
+    words = ["odysseyctl", "join", "--server", server or f"HOST:{ENROL_PORT}", "--name", name]
     if role != "agent":
         words += ["--role", role]
     return f"{TOKEN_VARIABLE}={shlex.quote(token)} {shlex.join(words)}"

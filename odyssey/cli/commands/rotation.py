@@ -96,7 +96,8 @@ def renew(app: App, if_due: bool, enrolment: tuple[str, ...]) -> None:
     """Renew the certificate in --pki, of an operator, a publisher or a monitor. Daemons do that by themselves."""
     import asyncio  # these take a while to load
 
-    from rdmp.renewal import FAILURES, enrolment_ports, renew_late
+    from rdmp.enrolment import enrolment_ports
+    from rdmp.renewal import FAILURES, renew_late
 
     target = app.connection.target()
     if (files := target.tls) is None:

@@ -122,7 +122,7 @@ class Rotation(StateScenario):
         await plane.start(plane.agents[-1])
         command = (await plane.ctl("host", "join", "h3", "-o", "json")).json()["command"]
         plane.check("h3" not in await connected(plane), "h3 came in with a certificate of the old CA")
-        command = command.replace("odyssey-agent", script("odyssey-agent"))
+        command = command.replace("odysseyctl", script("odysseyctl"))
         command += f" --pki {bootstrap.agent_directory(settings, 'h3') / 'pki'}"
         await asyncio.to_thread(run, netns.inside(settings.netns("h3"), ["sh", "-s"]), stdin=command)
         plane.measured["h3 back after seconds"] = await comes_back(plane, "h3")

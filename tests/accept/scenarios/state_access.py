@@ -38,7 +38,7 @@ async def _join(plane: Plane, token: str) -> str | None:
     settings = plane.lab.settings
     server = f"{settings.management_address(await plane.leader())}:{ENROL_PORT}"
     pki = bootstrap.agent_directory(settings, HOST) / "pki"
-    command = [script("odyssey-agent"), "join", "--server", server, "--name", HOST, "--token", "-", "--pki", str(pki)]
+    command = [script("odysseyctl"), "join", "--server", server, "--name", HOST, "--pki", str(pki)]
     try:
         await asyncio.to_thread(run, netns.inside(settings.netns(HOST), command), stdin=token)
     except LabError as error:

@@ -78,6 +78,9 @@ class FakeDriver(HostDriver):
 
     async def close(self) -> None: ...
 
+    async def checkup(self, *, tagged: bool) -> Mapping[str, Any]:
+        return {"findings": []}
+
     async def background(self) -> None:
         await asyncio.Event().wait()
 

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Whether a host has what nodes need: its Docker engine, two programs, and a kernel that makes their NICs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from agents import vlan
+from agents.docker.engine import DockerEngine, DockerError
+from agents.docker.image import ImageError, busybox
+from agents.docker.rsync import PROGRAM
+from agents.network import NetworkError, kernel_refuses
+from rdmp.checkup import Finding, of_disk
+
+ANSWER_SECONDS = 3.0
+"""How long the engine may take: who asks waits five."""
+_MACVLAN = "link add p0 type veth peer name p1\nlink add link p0 name m0 type macvlan mode vepa\n"
+_RESTORE = 'set "live-restore": true in /etc/docker/daemon.json, then: systemctl reload docker'
+
+
+async def look(engine: DockerEngine, *, tagged: bool = False) -> tuple[list[Finding], Mapping[str, Any]]:
+    """The findings, and what the engine tells of itself (nothing if it does not answer)."""
+    kinds = {"macvlan": (_MACVLAN, "macvlan"), **({"VLAN": (vlan.PROBE, "8021q")} if tagged else {})}
+    of_kernel = asyncio.gather(*(_of_kernel(kind, *probe) for kind, probe in kinds.items()))
+    try:
+        info = await engine.prompt_info(ANSWER_SECONDS)
+        found = list(_of_engine(info))
+    except DockerError as error:
+        info, found = {}, [Finding("fault", "Docker", str(error), "systemctl restart docker; journalctl -u docker")]
+    return [*found, *await asyncio.to_thread(lambda: list(_of_programs())), *await of_kernel], info
+
+
+def _of_engine(info: Mapping[str, Any]) -> Iterator[Finding]:
+    yield Finding("ok", "Docker", f"Docker {info['ServerVersion']} answers")
+    if not info.get("LiveRestoreEnabled"):
+        yield Finding("fault", "live-restore", "Docker ends its containers when it restarts: no node starts", _RESTORE)
+    if info.get("InitCommit", {}).get("ID") == "N/A":
+        yield Finding("fault", "init", "Docker lacks docker-init, process 1 of every node", "apt-get install tini")
+    if not (info.get("MemoryLimit") and info.get("CpuCfsQuota")):
+        remedy = "boot without cgroup_disable=, and with cgroup_enable=memory; docker info names what is missing"
+        yield Finding("warning", "limits", "the kernel does not limit memory and processors of containers", remedy)
+    yield of_disk(Path(info["DockerRootDir"]), "disk of Docker")
+
+
+def _of_programs() -> Iterator[Finding]:
+    try:
+        yield Finding("ok", "busybox", f"{busybox()} is there for sandboxes")
+    except ImageError as error:
+        text, _, remedy = str(error).partition("; run: ")
+        yield Finding("fault", "busybox", text, remedy)
+    if not PROGRAM.exists():
+        yield Finding("warning", "rsync", f"{PROGRAM} is missing: no volume can move", "apt-get install rsync")
+
+
+async def _of_kernel(kind: str, probe: str, module: str) -> Finding:
+    try:
+        why = await kernel_refuses(probe)
+    except NetworkError as error:
+        return Finding("fault", kind, str(error), "apt-get install --reinstall iproute2 util-linux")
+    if why is not None:
+        remedy = f"modprobe {module}; after an upgrade of the kernel, reboot"
+        return Finding("fault", kind, f"the kernel makes no {kind} interface: {why}", remedy)
+    return Finding("ok", kind, f"the kernel makes {kind} interfaces")

@@ -1,0 +1,210 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""`odysseyctl setup`: from the packages to the first machine of a cluster."""
+
+from __future__ import annotations
+
+import socket
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import click
+
+from odyssey.cli.app import App, Command
+from odyssey.cli.exits import Exit, Failure
+from odyssey.machine import answers as read
+from odyssey.machine import setup as machine
+from odyssey.machine.answers import Answers, Known
+from odyssey.machine.daemons import AGENT, CONTROLLER, ORCHESTRATOR, MachineError
+from odyssey.machine.interfaces import Interfaces
+
+_AGAIN = "Mend that; `odysseyctl setup --force` then does what is left. `odysseyctl doctor` tells how far it came."
+
+
+@dataclass(frozen=True, slots=True)
+class Question:
+    """One thing to be told, by its option or when asked; `name` is its field in `Answers`."""
+
+    name: str
+    metavar: str
+    text: str
+    read: Callable[[str, Known], Any]
+
+    @property
+    def option(self) -> str:
+        return f"--{self.name.replace('_', '-')}"
+
+
+QUESTIONS = (
+    Question("cluster", "NAME", "Name of the cluster", read.cluster),
+    Question("address", "ADDRESS", "Address of this machine in the management network", read.address),
+    Question("hosts", "NAME,...", "Names of the hosts, in the order of their switch ports", read.hosts),
+    Question("switches", "NAME[,NAME]", "Names of the switches, one or two", read.switches),
+    Question("profile", "PROFILE", "Their kind (openvswitch, nexus9000, alliedtelesis)", read.profile),
+    Question("nics", "NIC[,NIC]", "NICs by which each host hangs on them", read.nics),
+    Question("mtu", "BYTES", "MTU of the nodes", read.mtu),
+    Question("subnet", "PREFIX", "Addresses for nodes", read.subnet),
+    Question("router", "ADDRESS/LENGTH", "Router at the border, as ADDRESS/LENGTH", read.router),
+    Question("router_mac", "MAC", "Its MAC address", read.router_mac),
+    Question("gateway", "ADDRESS", "Address of the fabric in that subnet", read.gateway),
+)
+_OF_ROUTER = ("router_mac", "gateway")
+
+
+class Interview:
+    """Gets each answer from its option, else by asking, else as it is proposed. Raises Failure."""
+
+    def __init__(self, app: App, given: Mapping[str, str | None], *, asking: bool, cluster: str | None) -> None:
+        """`cluster` is that of a CA which is here already."""
+        self._app = app
+        self._given = given
+        self._asking = asking
+        self._cluster = cluster
+        self._interfaces = Interfaces.read()
+        self._known: dict[str, Any] = {}
+        self._name = socket.gethostname().partition(".")[0].lower()
+
+    def answers(self) -> Answers:
+        """All of them."""
+        for question in QUESTIONS:
+            if question.name not in _OF_ROUTER or self._known["router"] is not None:
+                self._known[question.name] = self.ask(question)
+            elif self._given[question.name] is not None:
+                raise Failure(f"{question.option} needs --router", Exit.USAGE)
+        return Answers(**self._known)
+
+    def own_host(self) -> str | None:
+        """Which of the hosts this machine is; asked only where its name does not tell."""
+
+        def one(text: str, _: Known) -> str | None:
+            if text not in (*self._known["hosts"], "none"):
+                raise ValueError(f"{text!r} must be none, or one of {', '.join(self._known['hosts'])}")
+            return None if text == "none" else text
+
+        if not AGENT.state().installed:
+            if self._given["name"] not in (None, "none"):
+                raise Failure(f"--name: this machine is no host, for {AGENT.package} is not installed", Exit.USAGE)
+            return None
+        if self._given["name"] is None and self._name in self._known["hosts"]:
+            return self._name
+        found: str | None = self.ask(Question("name", "", "Which of the hosts this machine is, or none", one))
+        return found
+
+    def ask(self, question: Question) -> Any:
+        """One answer. Only a person at a terminal gets a second try: the next line of a pipe is the next answer."""
+        if (text := self._given[question.name]) is not None or not self._asking:
+            text = self._proposed(question.name) if text is None else text
+            if text is None:
+                raise Failure(f"{question.option} is needed: {question.text}", Exit.USAGE)
+            return self._read(question, text)
+        while True:
+            try:
+                text = click.prompt(question.text, self._proposed(question.name), err=True)
+                return self._read(question, str(text))
+            except click.Abort:
+                if sys.stdin.isatty():
+                    raise
+                advice = "Answers may be options, and --yes takes what is proposed for the rest (--help)"
+                raise Failure(f"the input has ended before {question.option}", Exit.USAGE, advice=advice) from None
+            except Failure as wrong:
+                if not sys.stdin.isatty():
+                    raise
+                self._app.out.note(f"  {wrong.message.partition(': ')[2]}")
+
+    def _read(self, question: Question, text: str) -> Any:
+        try:
+            value = question.read(text.strip(), self._known)
+            self._require_fitting(question.name, value)
+        except ValueError as error:
+            raise Failure(f"{question.option}: {error}", Exit.USAGE) from error
+        return value
+
+    def _require_fitting(self, name: str, value: Any) -> None:
+        """What this machine knows better. Raises ValueError."""
+        addresses = self._interfaces.addresses
+        own = [address for its in addresses.values() for address in its]
+        if name == "cluster" and self._cluster not in (None, value):
+            raise ValueError(f"the CA in {machine.CA} is of the cluster {self._cluster}, and a name cannot change")
+        if name == "address" and str(value) not in own:
+            raise ValueError(f"this machine has no address {value}; it has {', '.join(own) or 'none'}")
+        for nic in value if name == "nics" and self._name in self._known["hosts"] else ():
+            if str(self._known["address"]) in addresses.get(nic, ()):
+                raise ValueError(f"{nic} leads to the management network; nodes need NICs of their own")
+
+    def _proposed(self, name: str) -> str | None:
+        known, spare = self._known, self._interfaces.spare
+        match name:
+            case "address":
+                return next((its[0] for its in self._interfaces.addresses.values()), None)
+            case "nics":
+                return " ".join(spare[: len(known["switches"])]) if len(spare) >= len(known["switches"]) else None
+            case "gateway":
+                return str(next(one for one in known["router"].network.hosts() if one != known["router"].ip))
+        return {
+            "cluster": self._cluster or "dc1", "hosts": self._name, "switches": "sw1 sw2", "profile": "openvswitch",
+            "mtu": "1500", "subnet": "172.16.0.0/16", "router": "none",
+        }.get(name)  # fmt: skip
+
+
+def _options(command: Callable[..., None]) -> Callable[..., None]:
+    for question in reversed(QUESTIONS):
+        command = click.option(question.option, metavar=question.metavar, help=f"{question.text}.")(command)
+    return command
+
+
+@click.command(cls=Command)
+@_options
+@click.option("--name", metavar="NAME", help="Which of the hosts this machine is, or none (default: its host name).")
+@click.option("--yes", "-y", is_flag=True, help="Ask nothing: take what is proposed where no option says otherwise.")
+@click.option("--force", is_flag=True, help="Also where this was done before. The CA stays, and old files as *.old.")
+def setup(app: App, /, *, yes: bool, force: bool, **given: str | None) -> None:
+    """Make this machine the first of a cluster: CA, certificates, configuration, a commented inventory, daemons.
+
+    It asks what no option tells, and writes nothing before the last answer. Other machines join afterwards.
+    """
+    try:
+        machine.require_ready(ORCHESTRATOR)
+        if not force:
+            _require_new()
+        authority = machine.existing_ca()
+        interview = Interview(app, given, asking=not yes, cluster=authority.cluster if authority else None)
+        answers = interview.answers()
+        first = machine.FirstMachine(answers, interview.own_host(), app.out.note)
+        first.require_possible()
+    except (MachineError, OSError) as error:
+        raise Failure(f"nothing was done: {error}", Exit.REFUSED) from error
+    try:
+        first.write(authority)
+        first.start()
+    except (MachineError, OSError) as error:
+        raise Failure(str(error), Exit.FAILED, advice=_AGAIN) from error
+    steps = _next_steps(answers, first)
+    started = [daemon.unit for daemon in (ORCHESTRATOR, *first.members)]
+    app.out.answer({"cluster": answers.cluster, "inventory": str(machine.INVENTORY), "started": started, "next": steps})
+    app.out.heading(f"The cluster {answers.cluster} has begun. Next:")
+    for number, step in enumerate(steps, 1):
+        app.out.line(f"  {number}. {step}")
+
+
+def _require_new() -> None:
+    try:
+        machine.require_new()
+    except MachineError as error:
+        advice = "`odysseyctl doctor` tells whether all is well here; --force writes its configuration anew"
+        raise Failure(f"nothing was done: {error}", Exit.REFUSED, advice=advice) from error
+
+
+def _next_steps(answers: Answers, first: machine.FirstMachine) -> list[str]:
+    steps = [f"Keep a copy of {machine.CA} on another machine: it is in no backup."]
+    if CONTROLLER not in first.members:
+        steps.append("Type on its machine what this prints: odysseyctl host join controller --role controller")
+    if others := [host for host in answers.hosts if host != first.members.get(AGENT)]:
+        steps.append(f"Type on each other host what this prints for it: odysseyctl host join {others[0]}")
+    where = answers.at(machine.OPENFLOW_PORT) if CONTROLLER in first.members else "the controller"
+    return [
+        *steps,
+        f"Give each switch its folder of {machine.SWITCHES}, and point it to {where} (docs/install.md).",
+        f"Make the ports in the inventory those of your cables, then: odysseyctl inventory apply {machine.INVENTORY}",
+        "odysseyctl doctor",
+    ]

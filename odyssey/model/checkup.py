@@ -1,0 +1,230 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Whether hosts, switches and cables are as the inventory needs them. Values in, values out.
+
+Alarms tell what has broken. This adds what was never right or will break later, and says what is well.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from odyssey.model.alarm import Alarm, Severity
+from odyssey.model.naming import CONTROLLER, NETCONF, is_controller
+from odyssey.model.sight import Json, Sight, Silence, Told, part, port_subject, shortened
+from rdmp.checkup import Finding, of_certificate
+from rdmp.texts import named, plural
+from rdmp.tls import Certificate, Identity
+
+CLOCK_WARNING, CLOCK_FAULT = 2.0, 60.0
+"""Seconds between two clocks: from the first on logs mislead, from the second tokens and holds end out of time."""
+_OF_PLATFORMS = ("node/", "network/", "rollout/", "scaling/")
+_APPLY = "odysseyctl inventory apply /etc/odyssey/inventory.jsonc"
+
+
+@dataclass(frozen=True, slots=True)
+class Examined:
+    """What is asked for a checkup only."""
+
+    release: str
+    """Of odysseyd."""
+    hosts: Mapping[str, Told] = field(default_factory=dict)
+    """The answer of each connected agent to `checkup`."""
+    reached: Mapping[str, Json] = field(default_factory=dict)
+    """By host, the other `host` that it tried at `address`, and `why` that failed."""
+    connections: Told = field(default_factory=dict)
+    """The controller's answer to `connections`."""
+
+
+def findings_of(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> list[Finding]:
+    """Every finding with its subject; what has a more exact finding has no alarm beside it."""
+    found = _about("cluster", _of_cluster(sight, alarms, examined))
+    for name in sorted(sight.connected, key=lambda name: (name in examined.hosts, name)):
+        kind = "host" if name in examined.hosts else NETCONF if name == NETCONF else CONTROLLER
+        found += _about(f"{kind}/{name}", _of_member(sight, name, examined.release))
+        if kind == "host":
+            found += _about(f"host/{name}", _of_host(sight, name, examined))
+    for name in sorted({*sight.inventory["fabric"]["switches"], *part(examined.connections, "switches")}):
+        found += _about(f"switch/{name}", _of_switch(sight, name, examined))
+    explained = {end for host in examined.hosts for end in _explained(sight, host)}
+    told = [one for one in alarms if not one.subject.startswith(_OF_PLATFORMS) and one.subject not in explained]
+    return [*map(as_finding, told), *found]
+
+
+def as_finding(alarm: Alarm) -> Finding:
+    """An alarm in the words of a checkup."""
+    minor = alarm.severity is Severity.MINOR
+    return Finding("warning" if minor else "fault", "alarm", alarm.text, alarm.remedy, alarm.subject)
+
+
+def _about(subject: str, findings: Iterable[Finding]) -> list[Finding]:
+    return [replace(one, subject=subject) for one in findings]
+
+
+def _of_cluster(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> Iterator[Finding]:
+    yield Finding("ok", "odysseyd", f"odysseyd {examined.release} leads")
+    if "inventory" not in sight.documents:
+        yield Finding("warning", "inventory", "no inventory is applied yet", f"once the switches are there: {_APPLY}")
+        if not any(map(is_controller, sight.connected)):
+            remedy = "where it runs: odysseyctl doctor; a new one: odysseyctl host join controller --role controller"
+            yield Finding("fault", "controller", "no controller is connected", remedy)
+    for one in part(examined.connections, "refused").values():
+        text = f"the controller turns {one['address']} away: {one['reason']}"
+        yield Finding("warning", "refused", text, "if that is a switch, mend this (docs/hardware.md)")
+    if count := sum(alarm.subject.startswith(_OF_PLATFORMS) for alarm in alarms):
+        yield Finding("warning", "platforms", f"platforms have {plural(count, 'alarm')}", "odysseyctl status")
+
+
+def _of_member(sight: Sight, name: str, release: str) -> Iterator[Finding]:
+    vitals = sight.vitals.get(name, {})
+    if isinstance(vitals, Silence):
+        yield Finding("fault", "connection", f"{name} is connected and does not answer", "there: odysseyctl doctor")
+        return
+    yield Finding("ok", "connection", f"{name} is connected to odysseyd")
+    if (its := vitals.get("release")) == release:
+        yield Finding("ok", "release", f"{name} runs {release}")
+    else:
+        text = f"{name} runs {its or 'a release that does not tell its name'}, and odysseyd {release}"
+        yield Finding("warning", "release", text, "bring all machines to one release (docs/upgrade.md)")
+    if "time" in vitals:
+        yield _of_clock(name, vitals["ahead"], vitals["doubt"])
+    for certificate in sight.certificates:
+        if certificate.identity.name == name and certificate.identity.role in ("agent", CONTROLLER, NETCONF):
+            yield from _if_good(certificate, sight.now)
+
+
+def _if_good(certificate: Certificate, now: float) -> Iterator[Finding]:
+    if (found := of_certificate(certificate, now)).result == "ok":  # else it is an alarm
+        yield found
+
+
+def _of_clock(name: str, ahead: float, doubt: float) -> Finding:
+    """`doubt` is half of the time that the answer took (RFC 5905, 8)."""
+    if abs(ahead) - doubt < CLOCK_WARNING:
+        return Finding("ok", "clock", f"the clock of {name} is within {abs(ahead) + doubt:.2f} s of that of odysseyd")
+    text = f"the clock of {name} is {abs(ahead):.0f} s {'ahead of' if ahead > 0 else 'behind'} that of odysseyd"
+    remedy = "let both follow NTP: apt-get install systemd-timesyncd; timedatectl shows whether they do"
+    return Finding("warning" if abs(ahead) - doubt < CLOCK_FAULT else "fault", "clock", text, remedy)
+
+
+# Hosts
+
+
+def _of_host(sight: Sight, name: str, examined: Examined) -> Iterator[Finding]:
+    told = examined.hosts[name]
+    if isinstance(told, Silence):
+        text = f"{name} could not examine itself: {shortened(told.reason)}"
+        yield Finding("warning", "host", text, f"on {name}: odysseyctl doctor")
+        told = {}
+    for one in told.get("findings", ()):
+        remedy = one["remedy"] and f"on {name}: {one['remedy']}"
+        yield Finding(one["result"], one["check"], f"{name}: {one['text']}", remedy)
+    if told and "exchange" not in told:
+        text, remedy = f"{name} does not listen for other hosts", f"on {name}: journalctl -u odyssey-agent tells why"
+        yield Finding("fault", "port", text, remedy)
+    if (tried := examined.reached.get(name)) is not None:
+        yield _of_exchange(name, tried)
+    if (declared := sight.inventory["hosts"].get(name)) is None:
+        yield Finding("warning", "inventory", f"{name} is in no inventory, and gets no node", f"name it: {_APPLY}")
+        return
+    yield from _of_capacity(name, declared["capacity"], told)
+    for attachment in declared["attachments"]:
+        if (wrong := _of_nic(sight, name, attachment)) is not None:
+            yield wrong
+            continue
+        nic = attachment["nic"]
+        if addresses := told.get("addresses", {}).get(nic):
+            remedy = "the switch passes frames of nodes only: take the address away, or give nodes another NIC"
+            yield Finding("warning", nic, f"{name} has the address {addresses[0]} on {nic}, a NIC of nodes", remedy)
+        yield from _of_cable(sight, f"{name} {nic}", nic, attachment["switch"])
+
+
+def _of_exchange(name: str, tried: Json) -> Finding:
+    port = tried["address"].rpartition(":")[2]
+    if tried.get("why") is None:
+        return Finding("ok", f"port {port}", f"{name} reaches the agent of {tried['host']} at {tried['address']}")
+    text = f"{name} does not reach the agent of {tried['host']} at {tried['address']} ({tried['why']})"
+    return Finding("fault", f"port {port}", text, f"let TCP port {port} pass between hosts: images and volumes use it")
+
+
+def _of_capacity(name: str, declared: Json, told: Json) -> Iterator[Finding]:
+    for key in ("cpus", "memoryMiB"):
+        if declared[key] > told.get(key, declared[key]):
+            text = f"the inventory gives {name} {declared[key]} {key}, and it has {told[key]}"
+            yield Finding("warning", "capacity", text, "lower its capacity there, unless you overbook it on purpose")
+
+
+def _of_nic(sight: Sight, host: str, attachment: Json) -> Finding | None:
+    """What is wrong with a NIC on the side of its host."""
+    nics, name, mtu = part(sight.agents.get(host, {}), "nics"), attachment["nic"], sight.inventory["fabric"]["mtu"]
+    lasting = "and for good in /etc/network/interfaces.d/odyssey (docs/install.md)"
+    if not nics:
+        return None
+    if (nic := nics.get(name)) is None:
+        text = f"{host} has no NIC {name}; it has {named(sorted(nics))}"
+        return Finding("fault", name, text, "name the right one in the inventory")
+    if not nic["up"]:
+        return Finding("fault", name, f"{name} of {host} is down", f"on {host}: ip link set {name} up, {lasting}")
+    if nic["mtu"] < mtu:
+        text = f"{name} of {host} has the MTU {nic['mtu']}, and the fabric {mtu}"
+        return Finding("fault", name, text, f"on {host}: ip link set {name} mtu {mtu}, {lasting}")
+    if not nic["carrier"] and attachment["switch"] in sight.switches.keys() - sight.away:
+        port = f"port {attachment['port']} of {attachment['switch']}"
+        return Finding("fault", name, f"{name} of {host} has no carrier", f"look at its cable, and at {port}")
+    return None
+
+
+def _explained(sight: Sight, host: str) -> Iterator[str]:
+    """Both ends of each cable of a host that is wrong because its NIC is."""
+    for one in sight.inventory["hosts"].get(host, {}).get("attachments", ()):
+        if _of_nic(sight, host, one) is not None:
+            yield from (f"nic/{host}:{one['nic']}", port_subject(one["switch"], one["port"]))
+
+
+# Switches and cables
+
+
+def _of_switch(sight: Sight, name: str, examined: Examined) -> Iterator[Finding]:
+    there, seen = part(examined.connections, "switches").get(name), sight.switches.get(name, {})
+    if name not in sight.inventory["fabric"]["switches"]:
+        assert there is not None
+        yield Finding("warning", "inventory", f"{_described(name, there)}; it is in no inventory", f"name it: {_APPLY}")
+    elif name in sight.unused:
+        yield Finding("warning", "use", f"{name} is out of use", f"odysseyctl switch maintenance {name} off")
+    elif not seen:
+        yield Finding("fault", "connection", f"no controller tells of {name}", "where it runs: odysseyctl doctor")
+    elif seen["connected"]:
+        yield Finding("ok", "connection", _described(name, there) if there else f"{name} is connected")
+        if ends := seen.get("certificateEnds"):
+            yield from _if_good(Certificate(Identity(sight.inventory["cluster"], "switch", name), 0.0, ends), sight.now)
+        if not seen.get("drift"):
+            yield Finding("ok", "entries", f"{name} holds the {seen['entries']} entries that were decided")
+        for port in seen["ports"]:
+            if port["attached"]["kind"] == "switch":
+                yield from _of_cable(sight, f"{name}:{port['port']}", f"port {port['port']}", port["attached"]["name"])
+            elif port["attached"]["kind"] == "border" and port["up"]:
+                text = f"port {port['port']} of {name}, to the border {port['attached']['name']}, is up"
+                yield Finding("ok", f"port {port['port']}", text)
+
+
+def _described(name: str, there: Json) -> str:
+    ports = ", ".join(f"{one['port']} ({one['name']}{'' if one['up'] else ', down'})" for one in there["ports"])
+    return f"{name} is connected from {there['address']}: datapath id {there['datapathId']}, ports {ports or 'none'}"
+
+
+def _of_cable(sight: Sight, end: str, check: str, far_switch: str) -> Iterator[Finding]:
+    """One end of a cable that is right or silent; all else is an alarm."""
+    cable = next((one for one in sight.cables if one["at"] == end), None)
+    if cable is None or far_switch not in sight.switches.keys() - sight.away:
+        return
+    if cable["state"] == "right":
+        mtu = sight.inventory["fabric"]["mtu"]
+        yield Finding("ok", check, f"{end} is cabled to {cable['heard']}, and frames of {mtu} bytes arrive")
+    elif cable["state"] in ("silent", "down") and sight.ports.get(f"port/{cable['expected']}", {}).get("up"):
+        remedy = "look whether the cable leads there; right after a change, ask again in some seconds"
+        if " " in end:
+            remedy += f". Some NICs keep LLDP for themselves: ethtool --set-priv-flags {check} disable-fw-lldp on"
+        yield Finding("fault", check, f"{end} hears nothing of {cable['expected']}", remedy)
+    elif " " in end and cable["state"] == "down":
+        text = f"{end} has a carrier, and {cable['expected']} has none: its cable leads elsewhere"
+        yield Finding("fault", check, text, "put the cable right, or name its true port in the inventory")

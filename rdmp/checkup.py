@@ -1,0 +1,113 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What `odysseyctl doctor` tells, as a value; and the checks that are the same for every daemon."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any, Literal
+
+from rdmp.endpoints import Endpoint
+from rdmp.enrolment import enrolment_ports, own_identity, pki_files
+from rdmp.settings import MemberSettings, Settings
+from rdmp.tls import Certificate, IdentityError, how_to_get
+
+REACH_SECONDS = 2.0
+"""How long a port may take to accept a connection."""
+LOW_DISK = 1 << 30
+"""Bytes free where a daemon keeps its journal, below which it is told."""
+FULL_DISK = 100 << 20
+"""Below so many it will soon end."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """How one `check` came out. A fault keeps something from working now, a warning may do so later.
+
+    `subject` is `KIND/NAME`, as of an alarm; whoever looks at itself leaves it to the one who asked.
+    """
+
+    result: Literal["ok", "warning", "fault"]
+    check: str
+    text: str
+    remedy: str = ""
+    subject: str = ""
+
+    def to_json(self) -> dict[str, Any]:
+        """The finding as answers have it."""
+        return asdict(self)
+
+
+async def unreached(host: str, port: int) -> str | None:
+    """Return why a TCP port takes no connection, None if it does."""
+    try:
+        async with asyncio.timeout(REACH_SECONDS):
+            _, writer = await asyncio.open_connection(host, port)
+    except TimeoutError:
+        return "no answer: a firewall drops it, or the machine is off"
+    except ConnectionRefusedError:
+        return "refused: nothing listens there, or a firewall rejects it"
+    except OSError as error:
+        return os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
+    writer.close()
+    return None
+
+
+def of_certificate(certificate: Certificate, now: float) -> Finding:
+    """Judge the lifetime of a certificate; `now` in seconds since 1970."""
+    if (warning := certificate.warning(now)) is not None:
+        text, _, remedy = warning.partition("; ")
+        return Finding("fault" if certificate.fault(now) else "warning", "certificate", text, remedy)
+    day = time.strftime("%Y-%m-%d", time.gmtime(certificate.ends))
+    return Finding("ok", "certificate", f"the certificate of {certificate.identity} is good until {day}")
+
+
+def of_disk(folder: Path, check: str = "disk") -> Finding:
+    """Judge the room for a folder, which need not exist yet."""
+    free = shutil.disk_usage(next(one for one in (folder, *folder.parents) if os.path.exists(one))).free
+    text = f"{free >> 20} MiB are free for {folder}"
+    if free >= LOW_DISK:
+        return Finding("ok", check, text)
+    return Finding("fault" if free < FULL_DISK else "warning", check, f"only {text}", f"make room: df -h {folder}")
+
+
+async def of_daemon(config: Settings, role: str) -> list[Finding]:
+    """Look at what every daemon needs, with the rights of this process."""
+    found = [*_of_files(config.pki_dir, role), of_disk(config.state_dir)]
+    if isinstance(config, MemberSettings):
+        found.append(await _of_enrolment(config.enrolment or enrolment_ports(config.orchestrators)))
+    return found
+
+
+def _of_files(folder: Path, role: str) -> Iterator[Finding]:
+    try:
+        own_identity(folder, role)
+        pki_files(folder).client_context()
+        yield of_certificate(pki_files(folder).certificate(), time.time())
+    except (IdentityError, OSError) as error:
+        text, _, remedy = str(error).partition("; ")
+        if isinstance(error, PermissionError) and error.errno:
+            remedy = _give_back(folder)
+        yield Finding("fault", "certificate", text, remedy or how_to_get(role, folder=str(folder)))
+        return
+    if not os.access(folder, os.W_OK):
+        yield Finding("warning", "renewal", f"it cannot write {folder}, and so not renew", _give_back(folder))
+
+
+def _give_back(folder: Path) -> str:
+    return f"chown -R {os.getuid()}:{os.getgid()} {folder}; chmod u+rwx {folder}"
+
+
+async def _of_enrolment(endpoints: Sequence[Endpoint]) -> Finding:
+    """Only the leader listens. The port of RDMP is not tried: it keeps an audit record of every stranger."""
+    reasons = await asyncio.gather(*(unreached(one.host, one.port) for one in endpoints))
+    if not reasons or None in reasons:
+        return Finding("ok", "enrolment port", "a certificate that has ended could be renewed")
+    tried = "; ".join(f"{one.host} port {one.port}: {why}" for one, why in zip(endpoints, reasons, strict=True))
+    remedy = "start odysseyd, or let that TCP port pass: a certificate that has ended is renewed there"
+    return Finding("warning", "enrolment port", f"no enrolment port is reached ({tried})", remedy)

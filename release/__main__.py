@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""python -m release deb [--out FOLDER] | make [--version X.Y.Z]"""
+
+from __future__ import annotations
+
+import argparse
+import datetime
+import functools
+import sys
+from pathlib import Path
+
+from lab.shell import LabError
+from release import making, packages
+from release.history import Sources
+
+
+def main() -> int:
+    """Build packages, or make a release; exit code 1 with the reason if that fails."""
+    sources = Sources(Path(__file__).resolve().parents[1])
+    parser = argparse.ArgumentParser(prog="release", description="Debian packages and releases of Odyssey")
+    parser.add_argument("command", choices=("deb", "make"), help="packages of what is here, or a release")
+    parser.add_argument("--version", help="of the release (default: as the news fragments ask for)")
+    parser.add_argument("--out", type=Path, default=sources.root / "dist", help="the folder that is made anew")
+    given = parser.parse_args()
+    if given.out.name != "dist":  # whatever is in it goes
+        parser.error("--out must be a folder that is called dist")
+    build = functools.partial(packages.build, sources, given.out, lambda line: print(line, flush=True))
+    try:
+        if given.command == "make":
+            version = making.make(sources, given.version, datetime.datetime.now(datetime.UTC).date(), build)
+            print(f"Release {version} is committed and tagged. Next: make accept ONLY=install; git push --follow-tags")
+        else:
+            print(f"Odyssey {build()}. Next: copy {given.out} to each server, and run `install` in it.")
+    except (LabError, OSError) as error:
+        print(f"release: {error}", file=sys.stderr)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
