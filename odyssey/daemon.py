@@ -31,6 +31,7 @@ from rdmp.certificates import OwnCertificate
 from rdmp.checkup import Finding
 from rdmp.enrolment import own_identity, pki_files
 from rdmp.hub import Hub
+from rdmp.keys import authorities
 from rdmp.listener import listen_tcp
 from rdmp.metrics_server import serving
 from rdmp.process import notify, only_one, stop_signal
@@ -69,6 +70,9 @@ async def _examine(config: Config) -> list[Finding]:
         text = str(error).partition("; ")[0]
         remedy = f"put your copy of the CA back; then: chown -R odyssey: {config.ca_dir}; chmod 0600 {config.ca_dir}/*"
         return [Finding("fault", "CA", text, remedy)]
+    if authority.fingerprint not in authorities(authority.bundle):
+        remedy = f"put the new CA's folder in the place of {config.ca_dir}, and destroy the old key"
+        return [Finding("warning", "CA", f"the CA in {config.ca_dir} was replaced by a rotation", remedy)]
     return [Finding("ok", "CA", f"the CA is good until {authority.certificate.not_valid_after_utc:%Y-%m-%d}")]
 
 

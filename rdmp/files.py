@@ -77,8 +77,8 @@ def _make_current(directory: Path, files: Mapping[str, tuple[bytes, int]]) -> No
     try:
         folder.mkdir()
         folder.chmod(0o755)  # `directory` and the files' own modes say who may read
-        if os.geteuid() == 0:
-            owner = directory.stat()
+        owner = directory.stat()
+        if _hands_over(owner.st_uid):
             os.chown(folder, owner.st_uid, owner.st_gid, follow_symlinks=False)
         write_together(folder, files)
         sync_directory(directory)
@@ -87,6 +87,11 @@ def _make_current(directory: Path, files: Mapping[str, tuple[bytes, int]]) -> No
         for other in directory.glob(f"{_SET}*"):
             if other.name != current.resolve().name:
                 shutil.rmtree(other, ignore_errors=True)  # the next replacement tries again
+
+
+def _hands_over(owner: int) -> bool:
+    """Whether root writes for somebody else. The agent is root too, and its unit forbids any chown(2)."""
+    return os.geteuid() == 0 and owner != 0
 
 
 def _link(path: Path, target: Path) -> None:
@@ -101,7 +106,7 @@ def _write_draft(path: Path, content: bytes, mode: int, owner: tuple[int, int]) 
     """Create `path` with `mode` from its first byte on, and flush it to disk."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
     with os.fdopen(descriptor, "wb") as stream:
-        if os.geteuid() == 0:
+        if _hands_over(owner[0]):
             os.fchown(stream.fileno(), *owner)
         os.fchmod(stream.fileno(), mode)  # the umask may have taken bits away
         stream.write(content)

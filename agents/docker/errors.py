@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from functools import wraps
@@ -16,6 +17,7 @@ from agents.vault import SecretError
 P = ParamSpec("P")
 R = TypeVar("R")
 Method = Callable[P, Coroutine[Any, Any, R]]
+_log = logging.getLogger(__name__)
 
 
 @contextmanager
@@ -26,6 +28,8 @@ def for_people() -> Iterator[None]:
     except (DockerError, NetworkError, SecretError) as error:
         raise _kind(error)(str(error)) from error
     except OSError as error:
+        if not error.filename:  # then only the place in the code tells what was tried
+            _log.warning("%s", error, exc_info=True)
         raise NodeError(f"{error.filename or 'the host'}: {error.strerror or error}") from error
 
 

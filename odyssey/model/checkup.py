@@ -101,7 +101,7 @@ def _if_good(certificate: Certificate, now: float) -> Iterator[Finding]:
 def _of_clock(name: str, ahead: float, doubt: float) -> Finding:
     """`doubt` is half of the time that the answer took (RFC 5905, 8)."""
     if abs(ahead) - doubt < CLOCK_WARNING:
-        return Finding("ok", "clock", f"the clock of {name} is within {abs(ahead) + doubt:.2f} s of that of odysseyd")
+        return Finding("ok", "clock", f"the clock of {name} is within {abs(ahead) + doubt:.3f} s of that of odysseyd")
     text = f"the clock of {name} is {abs(ahead):.0f} s {'ahead of' if ahead > 0 else 'behind'} that of odysseyd"
     remedy = "let both follow NTP: apt-get install systemd-timesyncd; timedatectl shows whether they do"
     return Finding("warning" if abs(ahead) - doubt < CLOCK_FAULT else "fault", "clock", text, remedy)

@@ -18,11 +18,11 @@ echo "== cp, run, logs, top"
 ssh h1 'echo treasure > chest; odysseyctl cp chest kept-db-1:/data/chest'
 test "$(ctl run hello/web -- /bin/busybox echo once)" = once
 ctl logs hello/web
-ctl top --once -o json | grep -q '"memory'
+ctl top --once -o json | grep -c memory
 ctl volume ls
 
 echo "== the volume moves"
-there=$(ctl node show kept-db-1 -o json | grep -m1 '"host"' | grep -q h3 && echo h2 || echo h3)
+there=$(ssh h3 docker ps | grep kept-db-1 > /dev/null && echo h2 || echo h3)
 ctl volume move kept-db-1 "$there"
 test "$(ctl exec kept-db-1 -- /bin/busybox cat /data/chest)" = treasure
 
@@ -61,7 +61,7 @@ ssh h2 odysseyctl doctor --wait 1m
 
 echo "== an operator asks from elsewhere"
 ctl host join alice --role operator | ssh h3 sh
-ssh h3 odysseyctl --server 192.0.2.11:7420 doctor --wait 1m -o wide | grep -q "sw1:49 is cabled to sw2:49"
+ssh h3 odysseyctl --server 192.0.2.11:7420 doctor --wait 1m -o wide | grep "sw1:49 is cabled to sw2:49"
 
 echo "== every daemon renews its certificate, for a new CA"
 ctl ca init --cluster dc1 --dir /etc/odyssey/ca-next
