@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import pwd
 import shutil
 import time
 from collections.abc import Iterator, Sequence
@@ -92,7 +93,7 @@ def _of_files(folder: Path, role: str) -> Iterator[Finding]:
     except (IdentityError, OSError) as error:
         text, _, remedy = str(error).partition("; ")
         if isinstance(error, PermissionError) and error.errno:
-            remedy = _give_back(folder)
+            text, remedy = f"the user {_user()} may not read the files in {folder}", _give_back(folder)
         yield Finding("fault", "certificate", text, remedy or how_to_get(role, folder=str(folder)))
         return
     if not os.access(folder, os.W_OK):
@@ -100,7 +101,11 @@ def _of_files(folder: Path, role: str) -> Iterator[Finding]:
 
 
 def _give_back(folder: Path) -> str:
-    return f"chown -R {os.getuid()}:{os.getgid()} {folder}; chmod u+rwx {folder}"
+    return f"chown -R {_user()}: {folder}; chmod u+rwx {folder}"
+
+
+def _user() -> str:
+    return pwd.getpwuid(os.geteuid()).pw_name
 
 
 async def _of_enrolment(endpoints: Sequence[Endpoint]) -> Finding:

@@ -29,7 +29,9 @@ async def look(engine: DockerEngine, *, tagged: bool = False) -> tuple[list[Find
         info = await engine.prompt_info(ANSWER_SECONDS)
         found = list(_of_engine(info))
     except DockerError as error:
-        info, found = {}, [Finding("fault", "Docker", str(error), "systemctl restart docker; journalctl -u docker")]
+        hangs = f"Docker does not answer within {ANSWER_SECONDS:g} s" if "timed out" in str(error) else ""
+        text = hangs or (f"Docker does not run at {engine.url}" if error.unreachable else str(error))
+        info, found = {}, [Finding("fault", "Docker", text, "systemctl restart docker; journalctl -u docker")]
     return [*found, *await asyncio.to_thread(lambda: list(_of_programs())), *await of_kernel], info
 
 

@@ -69,6 +69,10 @@ class Admission:
             _log.warning("connection from %s refused: %s", address, reason)
             self._publish("switch.refused", {"address": address, "reason": reason})
 
+    def admitted(self, switch: str) -> None:
+        """Forget why a switch was refused: if it is missed again, that has another cause."""
+        self._why.pop(switch, None)
+
     def lately(self) -> dict[str, dict[str, str]]:
         """Return, by address, who was turned away within the last minutes, and why at last."""
         now = time.monotonic()  # one that keeps trying is told, and so noted, only once in a while

@@ -172,6 +172,7 @@ class Switches:
 
     async def _serve(self, connection: SwitchConnection) -> None:
         name, channel = connection.name, connection.channel
+        self.admission.admitted(name)
         _log.info("switch %s connected from %s, datapath id %016x", name, channel.address, channel.datapath_id)
         data = {"switch": name, "datapathId": f"{channel.datapath_id:016x}", "address": channel.address}
         self._publish("switch.connected", data)

@@ -40,7 +40,8 @@ _OPEN = "nft delete table inet wall"
 _AGENT = "systemctl restart odyssey-agent"
 _DROP_IN = "/run/systemd/system/odyssey-agent.service.d"
 _LYING = (
-    f"mkdir -p {_DROP_IN}; printf '[Service]\\nEnvironment=FAKETIME=+5m FAKETIME_DONT_FAKE_MONOTONIC=1 LD_PRELOAD=%s\\n'"
+    f"mkdir -p {_DROP_IN}; "
+    "printf '[Service]\\nEnvironment=FAKETIME=+5m FAKETIME_DONT_FAKE_MONOTONIC=1 LD_PRELOAD=%s\\n'"
     f" /usr/lib/*/faketime/libfaketime.so.1 > {_DROP_IN}/clock.conf; systemctl daemon-reload; {_AGENT}"
 )
 
@@ -61,7 +62,7 @@ FAULTS = (
         "ovs-vsctl set bridge odyssey other-config:datapath-id=0000000000000002", "h1",
         "sw2 says that its datapath id is 0000000000000007",
     ),
-    Fault("a firewall before switches", "h1", _firewall(6653), _OPEN, "h1", "sw1 is not connected .* TCP port 6653"),
+    Fault("a firewall before switches", "h1", _firewall(6653), _OPEN, "h1", "sw2 is not connected .*TCP port 6653"),
     Fault("a firewall between hosts", "h3", _firewall(7422), _OPEN, "h1", "h2 does not reach .* h3 .* port 7422"),
     Fault("a firewall before odysseyd", "h1", _firewall(7420), _OPEN, "h2", "not connected to odysseyd.*7420"),
     Fault(
@@ -72,7 +73,7 @@ FAULTS = (
         "an agent hangs", "h2", "systemctl kill -s STOP odyssey-agent", "systemctl kill -s CONT odyssey-agent", "h2",
         "odyssey-agent hangs.* -> systemctl restart odyssey-agent",
     ),
-    Fault("Docker hangs", "h2", "pkill -STOP dockerd", "pkill -CONT dockerd", "h2", "Docker .* systemctl restart docker"),
+    Fault("Docker hangs", "h2", "pkill -STOP dockerd", "pkill -CONT dockerd", "h2", "Docker .* restart docker"),
     Fault(
         "no live-restore", "h2", "sed -i s/true/false/ /etc/docker/daemon.json; systemctl reload docker",
         "sed -i s/false/true/ /etc/docker/daemon.json; systemctl reload docker", "h1", "on h2: set \"live-restore\"",
@@ -86,7 +87,7 @@ FAULTS = (
     ),
     Fault(
         "a key of the wrong owner", "h1", "chown root: /etc/odyssey/pki/controller/key.pem",
-        "chown odyssey-controller: /etc/odyssey/pki/controller/key.pem", "h1", "Permission denied.* -> chown -R",
+        "chown odyssey-controller: /etc/odyssey/pki/controller/key.pem", "h1", "may not read .* -> chown -R odyssey-c",
     ),
     Fault(
         "a full disk", "h1", "mount -t tmpfs -o size=1m,uid=odyssey full /var/lib/odyssey", "umount /var/lib/odyssey",

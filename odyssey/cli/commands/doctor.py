@@ -89,7 +89,9 @@ def _of_all(app: App) -> Report:
             raise Failure("only root can look at this machine; --server asks a cluster from anywhere", Exit.REFUSED)
     except MachineError as error:
         raise Failure(f"this machine cannot be looked at: {error}", Exit.FAILED) from error
-    if told_where or not daemons or ORCHESTRATOR in used:
+    if not told_where and ORCHESTRATOR in used and not daemons[ORCHESTRATOR].active:
+        report.notes.append("The cluster was not looked at: odysseyd does not run here.")
+    elif told_where or not daemons or ORCHESTRATOR in used:
         report.cluster = _of_cluster(app, report.notes)
     elif used:
         report.notes.append(_ELSEWHERE)

@@ -75,11 +75,11 @@ async def test_a_switch_with_the_certificate_of_another_name_is_told_by_both_nam
     assert stranger.is_closed
 
 
-@pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize(("name", "datapath_id"), [("sw9", 2), ("sw2", 9)], ids=["renamed", "replaced"])
 async def test_a_switch_may_connect_before_the_inventory_says_who_it_is_now(
-    rig: Rig, name: str, datapath_id: int
+    rig: Rig, name: str, datapath_id: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("controller.switches.switches.STRANGER_SECONDS", 2.0)  # the inventory has to come within it
     await rig.carry_out(samples.shop())
     rig.switches["sw2"].close("gone")
     await rig.settle()
@@ -87,9 +87,12 @@ async def test_a_switch_may_connect_before_the_inventory_says_who_it_is_now(
     fabric = json.dumps(samples.inventory()).replace('"sw2"', f'"{name}"')
     inventory = json.loads(fabric.replace(f"{2:016x}", f"{datapath_id:016x}"))
     await rig.carry_out({"inventory": inventory})
-    await asyncio.sleep(0.1)
+    await asyncio.sleep(2.1)
     assert there.tables.entries and not there.is_closed
     assert rig.topics("switch.connected")[-1]["datapathId"] == f"{datapath_id:016x}"
+    there.close("its power fails")
+    await rig.settle()
+    assert (await rig.participant.observe())["switches"][name]["refused"] is None
 
 
 async def test_two_devices_with_one_certificate_do_not_throw_each_other_out(

@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""`odysseyctl doctor`: exit codes for scripts, JSON, and names."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from rdmp.checkup import Finding
+from tests.unit.cli.conftest import Ctl
+from tests.unit.cli.fake import FakeDaemon
+
+WELL = Finding("ok", "clock", "the clock of h1 is right", subject="host/h1")
+WARNING = Finding("warning", "release", "h2 is old", "upgrade it", "host/h2")
+FAULT = Finding("fault", "alarm", "h3 ens1 is cabled to sw1:2", "move the cable", "nic/h3:ens1")
+
+
+@pytest.fixture(autouse=True)
+def _no_daemons(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("odyssey.machine.examination.has_systemd", lambda: False)
+
+
+def finds(daemon: FakeDaemon, *turns: list[Finding]) -> None:
+    answers = iter(turns)
+
+    def answer(*_: Any) -> dict[str, Any]:
+        return {"findings": [one.to_json() for one in next(answers, turns[-1])]}
+
+    daemon.answers.update({"status": {"role": "leader"}, "checkup.list": answer})
+
+
+def test_only_a_fault_fails_a_script_unless_it_is_strict(ctl: Ctl, daemon: FakeDaemon) -> None:
+    finds(daemon, [WELL, WARNING])
+    assert (ctl("doctor").exit_code, ctl("doctor", "--strict").exit_code) == (0, 1)
+    finds(daemon, [FAULT, WELL, WARNING])
+    result = ctl("doctor")
+    assert result.exit_code == 1
+    assert result.stdout.split("\n")[2:] == [
+        "ok        h1: clock", "warning   h2 is old", "          -> upgrade it", "fault     h3 ens1 is cabled to sw1:2",
+        "          -> move the cable", "", "1 fault, 1 warning, 1 well", "",
+    ]  # fmt: skip
+
+
+def test_json_has_every_finding(ctl: Ctl, daemon: FakeDaemon) -> None:
+    finds(daemon, [FAULT, WELL])
+    result = ctl("doctor", "-o", "json")
+    findings = [{"scope": "cluster", **one.to_json()} for one in (FAULT, WELL)]
+    assert result.exit_code == 1
+    assert json.loads(result.stdout) == {"faults": 1, "warnings": 0, "findings": findings, "notes": []}
+
+
+def test_a_name_confines_it_and_one_that_nobody_knows_is_a_fault(ctl: Ctl, daemon: FakeDaemon) -> None:
+    finds(daemon, [FAULT, WELL])
+    assert [ctl("doctor", name).exit_code for name in ("h1", "h3", "h9", "ens1")] == [0, 1, 1, 1]
+    assert "h9 is not connected, and in no inventory" in ctl("doctor", "h1", "h9").stdout
+
+
+def test_it_waits_until_a_fault_has_gone(ctl: Ctl, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("odyssey.cli.commands.doctor.AGAIN_SECONDS", 0.0)
+    finds(daemon, [FAULT], [FAULT], [WELL])
+    assert ctl("doctor", "--wait", "5m").exit_code == 0
+
+
+def test_an_odysseyd_that_is_away_is_a_fault_like_any_other(ctl: Ctl, daemon: FakeDaemon) -> None:
+    daemon.path.unlink()
+    for names in ((), ("h1",)):
+        result = ctl("doctor", *names, "-o", "json")
+        (finding,) = json.loads(result.stdout)["findings"]
+        assert (result.exit_code, finding["text"].startswith("cannot reach odysseyd")) == (1, True)

@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What doctor finds in a cluster: each cause once, with its remedy."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from controller.intent.fabric import SwitchPort
+from odyssey.model.alarms import alarms_of
+from odyssey.model.checkup import Examined, findings_of
+from odyssey.model.sight import Sight, Silence
+from rdmp.checkup import Finding
+from tests.unit.controller import samples
+from tests.unit.model.test_alarms import NOW, documents, observed, sight
+
+Json = dict[str, Any]
+HOSTS = ("h1", "h2", "h3")
+WELL = {"findings": [], "cpus": 8, "memoryMiB": 4096, "addresses": {"eno1": ["192.0.2.9"]}, "exchange": "0.0.0.0:7422"}
+EXAMINED = Examined("1.0.0", dict.fromkeys(HOSTS, WELL))
+
+
+def cluster(nic: Json | None = None, cable: str = "right", vitals: Json | None = None, **more: Any) -> Sight:
+    """Everything is well, but for what is said of h2 and its NIC eth1."""
+    state, up = documents(), {"up": True, "carrier": True, "mtu": 1500}
+    for host in state["inventory"]["hosts"].values():
+        host["capacity"] = {"cpus": 8, "memoryMiB": 4096, "nodes": 9}
+    agents = {host: {**observed(host), "nics": {"eth0": up, "eth1": up}} for host in HOSTS}
+    agents["h2"]["nics"] = {"eth0": up, "eth1": {**up, **(nic or {})}}
+    told = {"release": "1.0.0", "time": NOW, "ahead": 0.0, "doubt": 0.01}
+    return sight(
+        documents=state, agents=agents,
+        vitals={**dict.fromkeys(("controller", *HOSTS), told), "h2": {**told, **(vitals or {})}},
+        cables=[{"at": "h2 eth1", "state": cable, "expected": "sw2:2", "heard": "sw2:2", "text": f"it is {cable}"}],
+        **more,
+    )  # fmt: skip
+
+
+def wrong(seen: Sight, examined: Examined = EXAMINED) -> list[Finding]:
+    found = [one for one in findings_of(seen, alarms_of(seen), examined) if one.result != "ok"]
+    assert all(one.remedy and one.subject for one in found)
+    return found
+
+
+def told(seen: Sight, examined: Examined = EXAMINED) -> str:
+    (one,) = wrong(seen, examined)
+    return f"{one.result} {one.subject}: {one.text} -> {one.remedy}"
+
+
+def test_a_cluster_that_is_well_tells_what_was_checked() -> None:
+    assert wrong(cluster()) == []
+    texts = [one.text for one in findings_of(cluster(), (), EXAMINED)]
+    assert "h2 eth1 is cabled to sw2:2, and frames of 1500 bytes arrive" in texts
+
+
+def test_a_nic_that_is_down_is_one_finding_and_not_its_port_too() -> None:
+    seen = cluster({"up": False, "carrier": False}, "down", fabric=samples.report(down=[SwitchPort("sw2", 2)]))
+    assert told(seen).startswith("fault host/h2: eth1 of h2 is down -> on h2: ip link set eth1 up")
+
+
+def test_a_narrow_cable_is_blamed_on_the_nic_where_that_is_the_cause() -> None:
+    assert "on h2: ip link set eth1 mtu 1500" in told(cluster({"mtu": 1400}, "narrow"))
+    assert "raise the MTU at both ends" in told(cluster(cable="narrow"))
+
+
+def test_a_cable_that_hears_nothing_is_a_fault_unless_its_switch_is_away() -> None:
+    assert "disable-fw-lldp" in told(cluster(cable="silent"))
+    assert told(cluster(cable="silent", fabric=samples.report(away=["sw2"]))).startswith("fault switch/sw2")
+
+
+@pytest.mark.parametrize(
+    ("ahead", "doubt", "result"), [(1.9, 0, None), (2.5, 1, None), (-3, 0, "warning"), (61, 0, "fault")]
+)
+def test_clocks_are_compared_as_well_as_the_answer_allows(ahead: float, doubt: float, result: str | None) -> None:
+    found = wrong(cluster(vitals={"ahead": ahead, "doubt": doubt}))
+    assert [one.result for one in found] == ([result] if result else [])
+
+
+def test_another_release_is_a_warning() -> None:
+    assert told(cluster(vitals={"release": "0.9.0"})).startswith("warning host/h2: h2 runs 0.9.0, and odysseyd 1.0.0")
+
+
+@pytest.mark.parametrize(
+    ("answer", "expected"),
+    [
+        ({**WELL, "cpus": 4}, "warning host/h2: the inventory gives h2 8 cpus, and it has 4"),
+        ({**WELL, "addresses": {"eth1": ["10.0.0.1"]}}, "warning host/h2: h2 has the address 10.0.0.1 on eth1"),
+        ({"findings": []}, "fault host/h2: h2 does not listen"),
+        (Silence("no such method"), "warning host/h2: h2 could not examine itself"),
+        (
+            {**WELL, "findings": [{"result": "fault", "check": "c", "text": "t", "remedy": "r", "subject": "host/h1"}]},
+            "fault host/h2: h2: t -> on h2: r",
+        ),
+    ],
+)
+def test_what_a_host_tells_is_said_of_that_host(answer: Any, expected: str) -> None:
+    assert told(cluster(), replace(EXAMINED, hosts={**EXAMINED.hosts, "h2": answer})).startswith(expected)
+
+
+def test_a_firewall_between_hosts_is_found() -> None:
+    tried = {"h1": {"host": "h2", "address": "192.0.2.12:7422", "why": "no answer"}}
+    assert "let TCP port 7422 pass" in told(cluster(), replace(EXAMINED, reached=tried))
+
+
+def test_before_the_inventory_a_switch_tells_its_numbers() -> None:
+    there = {"address": "10.0.0.1", "datapathId": "00000000000000aa", "ports": [{"port": 7, "name": "e", "up": False}]}
+    examined = Examined("1.0.0", connections={"switches": {"sw1": there}})
+    seen = Sight(NOW, {}, connected=frozenset({"controller"}), vitals={"controller": {"release": "1.0.0"}})
+    assert "datapath id 00000000000000aa, ports 7 (e, down)" in wrong(seen, examined)[-1].text
+    assert [one.text for one in wrong(Sight(NOW, {}), Examined("1.0.0")) if one.result == "fault"] == [
+        "no controller is connected"
+    ]
+
+
+def test_alarms_of_platforms_are_only_counted() -> None:
+    seen = cluster()
+    agents = {**seen.agents, "h3": {**observed("h3", shop_db_1={"state": "exited"}), "nics": {}}}
+    assert told(replace(seen, agents=agents)) == "warning cluster: platforms have 1 alarm -> odysseyctl status"

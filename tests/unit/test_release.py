@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""`make release`, on a repository of its own; and what the packages are made of."""
+
+from __future__ import annotations
+
+import datetime
+import itertools
+import subprocess
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from lab.bare.machines import ALL
+from lab.shell import LabError, run
+from odyssey.machine.daemons import DAEMONS
+from release import changelog, making
+from release.history import VERSION_FILE, Sources
+from release.packages import packages
+from tests.imports import ROOT
+from tests.install.pages import sections
+
+DAY = datetime.date(2027, 1, 2)
+
+
+@pytest.fixture
+def sources(tmp_path: Path) -> Sources:
+    made = Sources(tmp_path)
+    made.git("init", "--quiet")
+    for key, value in {"user.name": "Ada", "user.email": "ada@example.org", "core.hooksPath": "none"}.items():
+        made.git("config", key, value)
+    commit(made, {str(VERSION_FILE): '__version__ = "0.0.0"\n', "CHANGELOG.md": "# Changelog\n"})
+    commit(made, {"docs/changes/README.md": "how"})
+    commit(made, {"docs/changes/b.added.md": "It\nflies.\n", "docs/changes/a.fixed.md": "It lands."})
+    return made
+
+
+def commit(sources: Sources, files: dict[str, str]) -> None:
+    for name, text in files.items():
+        (sources.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (sources.root / name).write_text(text, encoding="utf-8")
+    sources.git("add", "--all")
+    sources.git("commit", "--quiet", "--message", "Work")
+
+
+def test_a_release_is_a_version_a_chapter_a_commit_and_a_tag(sources: Sources) -> None:
+    built: list[str] = []
+    assert making.make(sources, None, DAY, lambda: built.append(sources.build_version())) == "0.1.0"
+    commit(sources, {"docs/changes/c.security.md": "It locks."})
+    assert making.make(sources, None, DAY, lambda: built.append(sources.build_version())) == "0.1.1"
+    assert (sources.root / "CHANGELOG.md").read_text(encoding="utf-8") == (
+        "# Changelog\n\n## 0.1.1 (2027-01-02)\n\n### Security\n\n- It locks.\n\n"
+        "## 0.1.0 (2027-01-02)\n\n### Added\n\n- It flies.\n\n### Fixed\n\n- It lands.\n"
+    )
+    assert built == [one.version for one in reversed(sources.releases())] == ["0.1.0", "0.1.1"]
+    assert (sources.git("tag").split(), sources.changed()) == (["v0.1.0", "v0.1.1"], [])
+    assert [file.name for file in (sources.root / "docs/changes").iterdir()] == ["README.md"]
+
+
+def test_packages_that_fail_leave_no_release(sources: Sources) -> None:
+    def fail() -> None:
+        raise LabError("no room")
+
+    before = sources.git("rev-parse", "HEAD")
+    with pytest.raises(LabError, match="no room"):
+        making.make(sources, None, DAY, fail)
+    assert (sources.git("rev-parse", "HEAD"), sources.changed(), sources.git("tag")) == (before, [], "")
+
+
+@pytest.mark.parametrize("wanted", ["0.0.0", "1.0", "v1.0.0", "01.0.0", "1.0.0\n"])
+def test_a_version_is_three_numbers_and_rises(sources: Sources, wanted: str) -> None:
+    with pytest.raises(LabError, match=r"MAJOR\.MINOR\.PATCH"):
+        making.make(sources, wanted, DAY, lambda: None)
+
+
+def test_nothing_is_released_that_is_not_committed_or_would_be_lost(sources: Sources) -> None:
+    (sources.root / "docs/changes/c.fix.md").write_text("It is misspelt.", encoding="utf-8")
+    with pytest.raises(LabError, match="commit or remove"):
+        making.make(sources, None, DAY, lambda: None)
+    commit(sources, {})
+    with pytest.raises(LabError, match=r"c\.fix\.md needs"):
+        making.make(sources, None, DAY, lambda: None)
+    with pytest.raises(LabError, match="no fragment"):
+        changelog.next_version("0.1.0", {})
+
+
+def test_apt_takes_each_later_build_for_an_upgrade(sources: Sources) -> None:
+    versions = [sources.build_version(), making.make(sources, None, DAY, lambda: None)]
+    for number in range(11):
+        (sources.root / "draft").write_text(str(number), encoding="ascii")
+        versions.append(sources.build_version())
+        commit(sources, {"docs/changes/a.fixed.md": "Again."})
+        versions.append(sources.build_version())
+    for older, newer in itertools.pairwise([*versions, making.make(sources, None, DAY, lambda: None)]):
+        run(["dpkg", "--compare-versions", older, "lt", newer])
+
+
+def test_every_fragment_of_this_repository_can_be_released() -> None:
+    files = (file for file in (ROOT / "docs/changes").iterdir() if file.name != "README.md")
+    changelog.by_kind({file.name: file.read_text(encoding="utf-8") for file in files})
+
+
+def test_the_packages_have_every_program_and_unit_and_odysseyctl_knows_them() -> None:
+    made = packages("1.0.0")
+    scripts = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["scripts"]
+    assert sorted(program for package in made for program in package.programs) == sorted(scripts)
+    units = {unit: package.name for package in made for unit in package.units}
+    assert units.keys() == {file.stem for file in (ROOT / "systemd").glob("*.service")}
+    assert units == {daemon.unit: daemon.package for daemon in DAEMONS.values()}
+    for daemon in DAEMONS.values():
+        unit = (ROOT / "systemd" / f"{daemon.unit}.service").read_text(encoding="utf-8")
+        assert f"\nUser={daemon.user}\n" in unit and f"--config {daemon.config}\n" in unit
+    for package, script in itertools.product(made, ("postinst", "prerm", "postrm")):
+        subprocess.run(["sh", "-n"], input=package.script(script), text=True, check=True)
+
+
+@pytest.mark.parametrize("page", ["install.md", "upgrade.md"])
+def test_every_block_of_a_page_names_machines_that_exist(page: str) -> None:
+    named = {name for blocks in sections(ROOT / "docs" / page).values() for block in blocks for name in block.machines}
+    assert {"desk", "h1"} <= named <= {machine.name for machine in ALL}
