@@ -24,7 +24,7 @@ def by_kind(fragments: Fragments) -> dict[str, list[str]]:
         match = re.fullmatch(rf"[\w-]+\.({'|'.join(KINDS)})\.md", name)
         if match is None or not text.strip():
             raise LabError(f"docs/changes/{name} needs a text and the name NAME.KIND.md, KIND of {', '.join(KINDS)}")
-        found[match[1]].append(" ".join(text.split()))
+        found[match[1]].append(" ".join(text.replace("](../", "](docs/").split()))  # links begin at the root now
     return {kind: texts for kind, texts in found.items() if texts}
 
 

@@ -46,10 +46,10 @@ def commit(sources: Sources, files: dict[str, str]) -> None:
 def test_a_release_is_a_version_a_chapter_a_commit_and_a_tag(sources: Sources) -> None:
     built: list[str] = []
     assert making.make(sources, None, DAY, lambda: built.append(sources.build_version())) == "0.1.0"
-    commit(sources, {"docs/changes/c.security.md": "It locks."})
+    commit(sources, {"docs/changes/c.security.md": "It [locks](../a.md)."})
     assert making.make(sources, None, DAY, lambda: built.append(sources.build_version())) == "0.1.1"
     assert (sources.root / "CHANGELOG.md").read_text(encoding="utf-8") == (
-        "# Changelog\n\n## 0.1.1 (2027-01-02)\n\n### Security\n\n- It locks.\n\n"
+        "# Changelog\n\n## 0.1.1 (2027-01-02)\n\n### Security\n\n- It [locks](docs/a.md).\n\n"
         "## 0.1.0 (2027-01-02)\n\n### Added\n\n- It flies.\n\n### Fixed\n\n- It lands.\n"
     )
     assert built == [one.version for one in reversed(sources.releases())] == ["0.1.0", "0.1.1"]
