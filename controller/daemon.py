@@ -54,7 +54,8 @@ async def _serve(config: Config, member: daemon.Member) -> None:
     )
     for_switches = Reloading(member.files, lambda files: switch_context(files, config.switch_tls))
     switches = participant.switches
-    terminator = Terminator(identity.cluster, for_switches, switches.connected, switches.admission.refuse)
+    refuse = switches.admission.refuse
+    terminator = Terminator(identity.cluster, for_switches, switches.connected, refuse, member.revoked)
 
     async def measured() -> Iterable[Metric]:
         return families(await participant.views.snapshot()) if participant.restored.is_set() else ()

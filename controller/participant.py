@@ -95,7 +95,8 @@ class ControllerParticipant(Participant):
     async def _require_switches(self, now: Compilation, outcome: Compilation) -> None:
         """Refuse what needs a switch that is away, or what those that are here do not have."""
         if not self._allow_absent and (missing := await self.switches.wait_for(outcome, self._wait_seconds)):
-            raise Refused("; ".join(missing.values()) + "; connect it, or set allow_absent_switches")
+            why = "; ".join(missing.values())
+            raise Refused(why if "was refused" in why else f"{why}; connect it, or set allow_absent_switches")
         new, _ = self.switches.device_faults(now, outcome)
         if new:
             raise IntentRefused(new)

@@ -7,9 +7,10 @@ import asyncio
 import os
 import pwd
 import shutil
+import socket
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any, Literal
 
@@ -79,7 +80,7 @@ def of_disk(folder: Path, check: str = "disk") -> Finding:
 
 async def of_daemon(config: Settings, role: str) -> list[Finding]:
     """Look at what every daemon needs, with the rights of this process."""
-    found = [*_of_files(config.pki_dir, role), of_disk(config.state_dir)]
+    found = [*_of_files(config.pki_dir, role), of_disk(config.state_dir), *_of_addresses(config)]
     if isinstance(config, MemberSettings):
         found.append(await _of_enrolment(config.enrolment or enrolment_ports(config.orchestrators)))
     return found
@@ -100,6 +101,18 @@ def _of_files(folder: Path, role: str) -> Iterator[Finding]:
         yield Finding("warning", "renewal", f"it cannot write {folder}, and so not renew", _give_back(folder))
 
 
+def _of_addresses(config: Settings) -> Iterator[Finding]:
+    """A daemon that runs keeps its sockets; that an address has gone shows at its next start."""
+    for name in (one.name for one in fields(config) if one.name.endswith("listen")):
+        if (address := getattr(config, name)) is not None:
+            try:
+                family, _, _, _, place = socket.getaddrinfo(address[0], 0, type=socket.SOCK_STREAM)[0]
+                socket.create_server((str(place[0]), 0), family=family).close()
+            except OSError:
+                text = f"{name} names {address[0]}, which is no address of this machine"
+                yield Finding("fault", "address", text, f"mend {name} in {config.NAME}.toml, or bring up that NIC")
+
+
 def _give_back(folder: Path) -> str:
     return f"chown -R {_user()}: {folder}; chmod u+rwx {folder}"
 
@@ -114,5 +127,5 @@ async def _of_enrolment(endpoints: Sequence[Endpoint]) -> Finding:
     if not reasons or None in reasons:
         return Finding("ok", "enrolment port", "a certificate that has ended could be renewed")
     tried = "; ".join(f"{one.host} port {one.port}: {why}" for one, why in zip(endpoints, reasons, strict=True))
-    remedy = "start odysseyd, or let that TCP port pass: a certificate that has ended is renewed there"
+    remedy = "start odysseyd, let that TCP port pass, or mend the address in the configuration"
     return Finding("warning", "enrolment port", f"no enrolment port is reached ({tried})", remedy)

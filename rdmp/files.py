@@ -24,6 +24,35 @@ def make_private_directory(directory: Path) -> None:
     directory.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
 
 
+@contextlib.contextmanager
+def as_owner(directory: Path) -> Iterator[None]:
+    """Let this thread of root's touch files with the rights of whoever owns `directory` (setfsuid(2)).
+
+    A daemon that was broken into could lay links in its folder, by which root would read or change any file for it.
+    """
+    owner = directory.stat()
+    if not _hands_over(owner.st_uid):
+        yield
+        return
+    import ctypes  # nobody else needs it
+
+    libc = ctypes.CDLL(None)
+    with contextlib.ExitStack() as back:
+        back.callback(libc.setfsgid, libc.setfsgid(owner.st_gid))
+        back.callback(libc.setfsuid, libc.setfsuid(owner.st_uid))
+        if not os.path.exists(directory):  # who cannot get there can lay nothing there
+            back.close()
+        yield
+
+
+def readable(path: Path) -> bytes | None:
+    """What a file holds; None if it is not there, or not ours to read."""
+    try:
+        return path.read_bytes()
+    except (FileNotFoundError, PermissionError):
+        return None
+
+
 def write_together(directory: Path, files: Mapping[str, tuple[bytes, int]]) -> None:
     """Write `files` (name -> content, mode) into `directory`, each replaced by rename.
 
@@ -61,7 +90,7 @@ def replace_as_one(directory: Path, files: Mapping[str, tuple[bytes, int]]) -> N
         paths = [directory / name for name in files]
         if not all(path.is_symlink() and path.readlink() == Path(_CURRENT, path.name) for path in paths):
             # First the old contents go behind links, which no reader can tell.
-            old = {path.name: (path.read_bytes(), files[path.name][1]) for path in paths if path.exists()}
+            old = {path.name: (held, files[path.name][1]) for path in paths if (held := readable(path)) is not None}
             _make_current(directory, old)
             for path in paths:
                 _link(path, Path(_CURRENT, path.name))

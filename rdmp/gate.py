@@ -3,16 +3,18 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 
 from rdmp.messages import MIN_MESSAGE_BYTES, PROTOCOL_OLDEST, PROTOCOL_VERSION, Hello
-from rdmp.roles import name_fault
+from rdmp.roles import ROLES, name_fault
 from rdmp.rpc import RpcError
-from rdmp.tls import Caller, Certificate, Identity
+from rdmp.tls import Caller, Certificate, Identity, host_of
 
 SHUT_OUT_SECONDS = 600.0
 """Whoever was refused and did not come again for so long has given up."""
+TWIN_SECONDS = 30.0
+"""Within so long a participant that was thrown out is back."""
 REVIEW_SECONDS = 1.0
 """How often open connections are looked at. A timer for each would miss a wall clock that is set."""
 
@@ -34,6 +36,7 @@ class Gate:
         self._connections: Counter[Identity] = Counter()
         self._shut_out: dict[Identity, tuple[float, Certificate]] = {}  # when it last came with one that is not good
         self._refused: dict[str, tuple[float, str]] = {}  # by subject: when a check last refused it, and why
+        self._came: dict[str, deque[tuple[float, str]]] = {}  # when and from where a participant connected last
 
     def check(self, caller: Caller) -> Caller:
         """Return the caller as it counts now; raises RpcError if it does not. Those without TLS always count."""
@@ -59,6 +62,8 @@ class Gate:
             text = f"{identity} has {self._limit} connections already ([rdmp] connections_per_certificate)"
             raise RpcError("too_many_connections", text)
         self._connections[identity] += 1
+        if ROLES[identity.role].participates:
+            self._came.setdefault(identity.name, deque(maxlen=3)).append((self._clock(), host_of(address)))
         return caller
 
     def leave(self, certificate: Certificate) -> None:
@@ -77,6 +82,12 @@ class Gate:
         """Return, by subject, why one of ``checks`` refuses those who still try to connect."""
         since = self._clock() - SHUT_OUT_SECONDS
         return {subject: why for subject, (when, why) in self._refused.items() if when >= since}
+
+    def twins(self) -> Mapping[str, tuple[str, str]]:
+        """Return, by name, the addresses of two machines that take one participant's place in turns."""
+        since = self._clock() - TWIN_SECONDS
+        turns = {name: [address for when, address in came if when >= since] for name, came in self._came.items()}
+        return {name: (min(one), max(one)) for name, one in turns.items() if one[2:] and one[0] == one[2] != one[1]}
 
     def _check_time(self, certificate: Certificate) -> None:
         if (fault := certificate.fault(self._clock())) is not None:

@@ -10,7 +10,15 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from rdmp.files import PRIVATE_FILE, PUBLIC_FILE, make_private_directory, replace_as_one, write_together
+from rdmp.files import (
+    PRIVATE_FILE,
+    PUBLIC_FILE,
+    as_owner,
+    make_private_directory,
+    readable,
+    replace_as_one,
+    write_together,
+)
 from rdmp.tls import Certificate, Identity, IdentityError
 
 Key = ec.EllipticCurvePrivateKey
@@ -100,10 +108,11 @@ def install(
         CERTIFICATE_FILE: (certificate.encode(), PUBLIC_FILE),  # last: who has none has not joined
     }
     make_private_directory(folder)
-    if (folder / KEY_FILE).exists():
-        replace_as_one(folder, {**files, PREVIOUS_KEY_FILE: ((folder / KEY_FILE).read_bytes(), PRIVATE_FILE)})
-    else:
-        write_together(folder, files)
+    with as_owner(folder):
+        if (previous := readable(folder / KEY_FILE)) is not None:
+            replace_as_one(folder, {**files, PREVIOUS_KEY_FILE: (previous, PRIVATE_FILE)})
+        else:
+            write_together(folder, files)
 
 
 def trust(folder: Path, bundle: str) -> None:

@@ -18,7 +18,7 @@ from typing import Any
 from rdmp.printable import harmless
 from rdmp.texts import decoded
 
-BEAT_SECONDS = 2.0
+BEAT_SECONDS = 1.0
 """Between two signs of life. `odysseyctl doctor` looks at the last one, long before the unit's watchdog does."""
 STATUS_SECONDS = 0.5
 CONNECTED = "Connected to "

@@ -409,7 +409,7 @@ class _Link(Dialler):
         self._name = ""
         self.session: Session | None = None
         self.why = ""
-        """Why the last try failed."""
+        """Why the last try failed, or the last connection ended."""
         self._lost = asyncio.Event()
 
     async def keep(self) -> None:
@@ -450,7 +450,7 @@ class _Link(Dialler):
         self._runner.received(self._name, message)
 
     def lost(self, session: Session, reason: str) -> None:
-        self.session = None
+        self.session, self.why = None, f"{self.endpoint}: {reason}"
         self._runner.lost(self._name, session, reason)
         self._lost.set()
 

@@ -24,13 +24,15 @@ def main() -> int:
     given = parser.parse_args()
     if given.out.name != "dist":  # whatever is in it goes
         parser.error("--out must be a folder that is called dist")
-    build = functools.partial(packages.build, sources, given.out, lambda line: print(line, flush=True))
+    build = functools.partial(packages.build, cache=sources.root / "build", progress=functools.partial(print, flush=True))
     try:
         if given.command == "make":
-            version = making.make(sources, given.version, datetime.datetime.now(datetime.UTC).date(), build)
-            print(f"Release {version} is committed and tagged. Next: make accept ONLY=install; git push --follow-tags")
+            today = datetime.datetime.now(datetime.UTC).date()
+            version = making.make(sources, given.version, today, build, given.out)
+            print(f"Release {version} is committed, tagged and in {given.out}. Next: git push --follow-tags")
         else:
-            print(f"Odyssey {build()}. Next: copy {given.out} to each server, and run `install` in it.")
+            version = build(sources, given.out)
+            print(f"Odyssey {version} is in {given.out}. Next: copy that to each server, and run `install` in it.")
     except (LabError, OSError) as error:
         print(f"release: {error}", file=sys.stderr)
         return 1

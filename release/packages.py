@@ -22,6 +22,7 @@ from release.history import Sources
 
 DEBIAN = Path(__file__).with_name("debian")
 MAINTAINER = "The Odyssey authors <maintainers@odyssey.invalid>"
+SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
 PACK_TIMEOUT = 600.0
 _DOCUMENTS = Path("usr/share/doc")
 
@@ -69,9 +70,9 @@ def packages(version: str) -> list[Package]:
     return [Package(name, **table) for name, table in tables.items()]
 
 
-def build(sources: Sources, out: Path, progress: Progress) -> str:
+def build(sources: Sources, out: Path, cache: Path, progress: Progress) -> str:
     """Make the folder `out` anew, and return the version in it. Raises LabError, OSError."""
-    version, cache = sources.build_version(), sources.root / "build"
+    version = sources.build_version()
     architecture = run(["dpkg", "--print-architecture"]).strip()
     cache.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=cache) as temporary:
@@ -85,8 +86,8 @@ def build(sources: Sources, out: Path, progress: Progress) -> str:
                 _lay_out_shared(sources, root)
             file = work / "out" / f"{package.name}_{version}_{architecture}.deb"
             _pack(package, version, architecture, root, file)
-            progress(f"{out / file.name} ({file.stat().st_size // 1000:,} kB)")
-        progress(f"{out / 'debian'}: the {_add_debians(made, work)} packages of Debian that a bare machine may lack")
+            progress(f"{file.name} ({file.stat().st_size // 1000:,} kB)")
+        progress(f"debian/: the {_add_debians(made, work)} packages of Debian that a bare machine may lack")
         _write(work / "out/install", (DEBIAN / "install").read_text(encoding="utf-8"), 0o755)
         _write(work / "out/Packages", run(["env", "-C", str(work / "out"), "dpkg-scanpackages", "."]))
         if out.exists():
@@ -126,7 +127,7 @@ def _pack(package: Package, version: str, architecture: str, root: Path, file: P
     (root / "DEBIAN").chmod(0o755)
     kibibytes = sum(path.stat().st_size // 1024 + 1 for path in files)
     _write(root / "DEBIAN/control", package.control(version, architecture, kibibytes))
-    for script in ("postinst", "prerm", "postrm"):
+    for script in SCRIPTS:
         _write(root / "DEBIAN" / script, package.script(script), 0o755)
     run(["dpkg-deb", "--root-owner-group", "-Zzstd", "-z9", "--build", str(root), str(file)], timeout=PACK_TIMEOUT)
 

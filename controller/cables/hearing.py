@@ -34,12 +34,12 @@ async def heard(switches: Switches, intent: Intent, host: str) -> tuple[bool | N
     if inventory is None or host not in inventory.hosts or not nodes:
         return None, []
     ports = {port for port in inventory.hosts[host].ports if switches.connection(port.switch) is not None}
-    before = after = await _received(switches, ports)
+    before = after = await received(switches, ports)
     for _ in range(ROUNDS):
         for switch, packets in _questions(intent, inventory, nodes, ports).items():
-            await _send(switches, switch, packets)
+            await send(switches, switch, packets)
         await asyncio.sleep(PAUSE)
-        after = await _received(switches, ports)
+        after = await received(switches, ports)
         if any(after[port] != before[port] for port in before.keys() & after.keys()):
             return True, []
     uncounted = set(inventory.hosts[host].ports) - (before.keys() & after.keys())
@@ -77,7 +77,7 @@ def _checksum(data: bytes) -> bytes:
     return struct.pack("!H", ~(total + (total >> 16)) & 0xFFFF)
 
 
-async def _send(switches: Switches, switch: str, packets: list[tuple[int, bytes]]) -> None:
+async def send(switches: Switches, switch: str, packets: list[tuple[int, bytes]]) -> None:
     connection = switches.connection(switch)
     if connection is not None:
         try:
@@ -86,7 +86,7 @@ async def _send(switches: Switches, switch: str, packets: list[tuple[int, bytes]
             return  # it is being lost; its counters are missing from the next reading
 
 
-async def _received(switches: Switches, ports: set[SwitchPort]) -> dict[SwitchPort, int]:
+async def received(switches: Switches, ports: set[SwitchPort]) -> dict[SwitchPort, int]:
     """How many packets each port has received, as far as its switch tells."""
 
     async def read(switch: str) -> Iterator[tuple[SwitchPort, int]]:

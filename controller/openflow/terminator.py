@@ -20,7 +20,10 @@ from controller.openflow.outlet import Outlet
 from controller.openflow.tls import failure
 from controller.switches.channel import ChannelError
 from rdmp.contexts import ServerContext, current
-from rdmp.tls import Identity, IdentityError, peer_certificate
+from rdmp.gate import REVIEW_SECONDS
+from rdmp.revocation import Revoked
+from rdmp.rpc import RpcError
+from rdmp.tls import Certificate, Identity, IdentityError, peer_certificate
 
 _log = logging.getLogger(__name__)
 HANDSHAKE_SECONDS = 5.0
@@ -35,7 +38,11 @@ Turned = Callable[[str, str, str | None], None]
 class Terminator:
     """Listens for switches."""
 
-    def __init__(self, cluster: str, context: ServerContext, connected: Connected, refused: Turned) -> None:
+    def __init__(
+        self, cluster: str, context: ServerContext, connected: Connected, refused: Turned,
+        revoked: Revoked | None = None,
+    ) -> None:  # fmt: skip
+        self._revoked = revoked or Revoked()
         self._cluster = cluster
         self._context = context
         self._connected = connected
@@ -94,7 +101,7 @@ class Terminator:
             expected = Identity(self._cluster, "switch", "NAME")
             self._refused(address, f"the certificate is of {identity}; a switch needs one of {expected}", None)
             return
-        if (fault := certificate.fault(time.time())) is not None:
+        if (fault := certificate.fault(time.time()) or self._revocation(certificate)) is not None:
             self._refused(address, fault, identity.name)
             return
         ours, theirs = socket_pair()
@@ -112,6 +119,7 @@ class Terminator:
                 self._refused(address, why, identity.name)
                 return
             channel.certificate = certificate
+            relays.append(asyncio.create_task(self._close_if_revoked(channel, certificate)))
             await self._connected(identity.name, channel)
             await channel.closed()
         except (ChannelError, OSError) as error:
@@ -121,6 +129,18 @@ class Terminator:
                 relay.cancel()
             await asyncio.wait(relays)
             inner_writer.close()
+
+    def _revocation(self, certificate: Certificate) -> str | None:
+        try:
+            self._revoked.check(certificate)
+        except RpcError as error:
+            return error.message
+        return None
+
+    async def _close_if_revoked(self, channel: OpenFlowChannel, certificate: Certificate) -> None:
+        while (reason := self._revocation(certificate)) is None:
+            await asyncio.sleep(REVIEW_SECONDS)
+        channel.close(reason)
 
 
 async def _relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

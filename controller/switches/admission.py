@@ -41,10 +41,15 @@ def mistaken(inventory: Inventory | None, name: str, datapath_id: int) -> Mistak
         if declared is None:
             return None
         says = f"switch {name} says that its datapath id is {datapath_id:016x}"
-        return Mistaken(name, f"{says}; the inventory says {declared.datapath_id:016x}")
+        return Mistaken(name, f"{says}; the inventory says {declared.datapath_id:016x}: change one of them")
     shows = f"the switch with the datapath id {datapath_id:016x} shows a certificate for {name}"
     remedy = f"`odysseyctl ca issue switch {owner} --out DIR` makes the right one"
     return Mistaken(owner, f"{shows}, and the inventory calls it {owner}; {remedy}")
+
+
+def bare(address: str) -> str:
+    """The address in ``sw1 (192.0.2.21``, which is that of a channel without its port; any other as it is."""
+    return address.rpartition("(")[2]
 
 
 class Admission:
@@ -69,15 +74,16 @@ class Admission:
             _log.warning("connection from %s refused: %s", address, reason)
             self._publish("switch.refused", {"address": address, "reason": reason})
 
-    def admitted(self, switch: str) -> None:
+    def admitted(self, switch: str, address: str) -> None:
         """Forget why a switch was refused: if it is missed again, that has another cause."""
         self._why.pop(switch, None)
+        self._told = {about: when for about, when in self._told.items() if bare(about[0]) != address}
 
     def lately(self) -> dict[str, dict[str, str]]:
         """Return, by address, who was turned away within the last minutes, and why at last."""
         now = time.monotonic()  # one that keeps trying is told, and so noted, only once in a while
         fresh = [about for about, when in self._told.items() if now - when < 2 * REFUSED_AGAIN_SECONDS]
-        named = ((address.rpartition("(")[2], reason) for address, reason in fresh[-LATELY:])
+        named = ((bare(address), reason) for address, reason in fresh[-LATELY:])
         return {address: {"address": address, "reason": reason} for address, reason in named}
 
     def why(self, switch: str) -> str | None:

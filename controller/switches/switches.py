@@ -17,7 +17,7 @@ from typing import Any
 from controller.compile.compiler import Compilation, device_faults
 from controller.entries.flows import TableSet
 from controller.intent.fabric import Intent, Refusal
-from controller.switches.admission import Admission, Mistaken, mistaken
+from controller.switches.admission import Admission, Mistaken, bare, mistaken
 from controller.switches.channel import Channel, ChannelError, ControllerRole, FlowReading
 from controller.switches.connection import NAMED_DIFFERENCES, SwitchConnection
 from controller.switches.counters import Tally
@@ -172,7 +172,7 @@ class Switches:
 
     async def _serve(self, connection: SwitchConnection) -> None:
         name, channel = connection.name, connection.channel
-        self.admission.admitted(name)
+        self.admission.admitted(name, bare(_far(connection)))
         _log.info("switch %s connected from %s, datapath id %016x", name, channel.address, channel.datapath_id)
         data = {"switch": name, "datapathId": f"{channel.datapath_id:016x}", "address": channel.address}
         self._publish("switch.connected", data)
@@ -408,7 +408,7 @@ class Switches:
         """Return what each device says that is let in, in the inventory or not, and who else was turned away."""
         switches = {
             one.name: {
-                "address": _far(one).rpartition("(")[2], "datapathId": f"{one.channel.datapath_id:016x}",
+                "address": bare(_far(one)), "datapathId": f"{one.channel.datapath_id:016x}",
                 "ports": [
                     {"port": number, "name": port.name, "up": port.up}
                     for number, port in sorted((self.ports.states(one.name) or {}).items())
@@ -416,9 +416,7 @@ class Switches:
             }
             for one in self._recognisable()
         }  # fmt: skip
-        let_in = {one["address"] for one in switches.values()}
-        refused = {address: one for address, one in self.admission.lately().items() if address not in let_in}
-        return {"switches": switches, "refused": refused}
+        return {"switches": switches, "refused": self.admission.lately()}
 
     def report(self) -> dict[str, Any]:
         """Return the state of each switch as in the controller's observation."""

@@ -21,6 +21,7 @@ _STOLEN = "if its key was stolen, replace the CA: odysseyctl ca rotate --next DI
 _REMAINS = {
     "agent": "its nodes keep serving, and it keeps the secrets that it has; if it was broken into, change those",
     "controller": f"switches know of no revocation; {_STOLEN}",
+    "switch": "it goes on forwarding, and while it is in use nothing can be changed until it is back",
     "netconf": "it keeps the logins of the switches; if they were stolen, change them",
     "orchestrator": f"members still obey it, and it keeps the login of the store; {_STOLEN}",
 }
@@ -75,8 +76,6 @@ class Access:
         role = subject.partition("/")[0]
         if role not in ROLES:
             why = f"there is no role {role}{similar(role, ROLES)}"
-        elif role == "switch":
-            why = "a switch does not connect to odysseyd; take it out of the inventory"
         elif subject == self._hub.identity.subject:
             why = f"{subject} is this orchestrator; {_STOLEN}"
         elif not force and subject not in (known := await self._subjects()):
@@ -88,17 +87,20 @@ class Access:
         raise RpcError("refused", f"nothing was revoked: {why}")
 
     async def _subjects(self) -> set[str]:
+        inventory = self._view.documents.get("inventory", {"hosts": {}, "fabric": {"switches": {}}})
         return {
             *self._seen, *self._revocations.known, *await self._tokens.subjects(),
             *(one.subject for one in self._sessions.current()),
-            *(f"agent/{host}" for host in self._view.documents.get("inventory", {}).get("hosts", {})),
+            *(f"agent/{host}" for host in inventory["hosts"]),
+            *(f"switch/{name}" for name in inventory["fabric"]["switches"]),
         }  # fmt: skip
 
     @answers("revocation.list")
     async def revocations(self, _: Asked) -> Answer:
         """The newest revocation of each subject, and whether it is `back`: connected with a later certificate."""
-        back = {f"{peer.role}/{peer.name}" for peer in self._hub.peers()}
-        return {"revocations": [{**one, "back": name in back} for name, one in self._revocations.known.items()]}
+        known, back = self._revocations.known, {f"{peer.role}/{peer.name}" for peer in self._hub.peers()}
+        told = {name: None if name.startswith("switch/") else name in back for name in known}  # none connects to us
+        return {"revocations": [{**one, "back": told[name]} for name, one in known.items()]}
 
     @answers("session.list")
     async def sessions(self, _: Asked) -> Answer:

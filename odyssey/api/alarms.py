@@ -26,7 +26,7 @@ from odyssey.planning.participants import PARTICIPANTS, expected
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
 from rdmp.moment import rfc3339
-from rdmp.rpc import RpcError, RpcTimeout
+from rdmp.rpc import PeerAbsent, RpcError, RpcTimeout
 
 VITALS_SECONDS = 2.0
 """How long a daemon may take to answer what needs nobody but itself."""
@@ -84,7 +84,7 @@ class Alarms:
                     return {}
                 doubt = (time.time() - asked) / 2
                 return {**answer, "ahead": answer.get("time", asked) - asked - doubt, "doubt": doubt}
-            except RpcTimeout as error:
+            except (RpcTimeout, PeerAbsent) as error:
                 return Silence(error.message)
             except RpcError:
                 return {}
@@ -123,7 +123,7 @@ class Alarms:
         return Sight(
             time.time(), dict(self._view.documents), connected=connected, left=self._hub.left(),
             fenced=self._hub.fenced(), epoch=self._hub.epoch, agents=agents, vitals=vitals,
-            refused=self._hub.gate.refused(),
+            refused=self._hub.gate.refused(), twins=self._hub.gate.twins(),
             fabric=fabric, cables=await self._cables(fabric, agents), controllers=self._leading(), netconf=netconf,
             transactions=self._bus.unfinished(), held=held, certificates=self._certificates.known(),
             waits=self._decider.waits, blind=self._scaler.blind(), frozen=self._decider.frozen,

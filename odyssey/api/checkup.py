@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from odyssey.api.alarms import Alarms
 from odyssey.api.method import Answer, Asked, answers
@@ -16,6 +16,9 @@ from odyssey.orchestrator.questions import Questions, each
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
 from rdmp.version import __version__
+
+TRIED_HOSTS = 7
+"""Other hosts that each one tries to reach."""
 
 
 class Checkup:
@@ -34,7 +37,7 @@ class Checkup:
         hosts, connections = await asyncio.gather(
             each(self._questions.agents(), self._examine), self._questions.told(CONTROLLER, "connections", {})
         )
-        examined = Examined(__version__, hosts, await self._ring(hosts), connections)
+        examined = Examined(__version__, hosts, await self._reach(hosts), connections)
         return {"findings": [one.to_json() for one in findings_of(sight, self._alarms.of(sight), examined)]}
 
     async def _examine(self, host: str) -> Told:
@@ -42,17 +45,22 @@ class Checkup:
         tagged = any(one.get("tagged") for one in declared.get("attachments", ()))
         return await self._questions.told(host, "checkup", {"tagged": tagged})
 
-    async def _ring(self, hosts: Mapping[str, Told]) -> dict[str, Json]:
-        """Let each host try the next: so every firewall is passed once in each direction, by as many tries as hosts."""
+    async def _reach(self, hosts: Mapping[str, Told]) -> dict[str, Sequence[Json]]:
+        """Let each host try the next few: all pairs of a small cluster, and each firewall of a large one both ways."""
         seen = {peer.name: peer.address for peer in self._hub.peers() if peer.role == "agent"}
         addresses = {
             name: Holdings(exchange=told["exchange"]).address(seen[name])
             for name, told in hosts.items() if name in seen and not isinstance(told, Silence) and "exchange" in told
         }  # fmt: skip
-        names = sorted(addresses) if len(addresses) > 1 else []
-        nexts = dict(zip(names, names[1:] + names[:1], strict=True))
-        tried = await each(names, lambda name: self._questions.told(name, "reach", {"address": addresses[nexts[name]]}))
-        return {
-            name: {"host": nexts[name], "address": addresses[nexts[name]], "why": told.get("why")}
-            for name, told in tried.items() if not isinstance(told, Silence)
-        }  # fmt: skip
+        names = sorted(addresses)
+
+        async def tries(name: str) -> Sequence[Json]:
+            place = names.index(name)
+            others = [*names[place + 1 :], *names[:place]][:TRIED_HOSTS]
+            told = await each(others, lambda other: self._questions.told(name, "reach", {"address": addresses[other]}))
+            return [
+                {"host": other, "address": addresses[other], "why": one.get("why")}
+                for other, one in told.items() if not isinstance(one, Silence)
+            ]  # fmt: skip
+
+        return await each(names, tries)

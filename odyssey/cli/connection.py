@@ -142,7 +142,7 @@ def _advice(target: Target, error: BaseException | None = None) -> str:
     if isinstance(error, RpcError) and error.code in _SHUT_OUT:
         return ""
     if isinstance(error, RpcTimeout):
-        return "Somebody listens there and says nothing: odysseyd hangs; look at its process and its log"
+        return "Somebody listens there and says nothing: odysseyd hangs; there: systemctl restart odysseyd"
     if target.endpoints[0].kind == "unix":
         return (
             "Is odysseyd running there, and are you root? Another place: --socket PATH, or "

@@ -19,7 +19,7 @@ from schemas import json_path
 
 LARGEST = 2 * 1024 * 1024
 """Bytes of a document; an RDMP message holds 4 MiB."""
-_STRING_OR_COMMENT = re.compile(r'"(?:[^"\\\n]|\\.)*+"?|//.*')
+_STRING_OR_COMMENT = re.compile(r'"(?:[^"\\\n]|\\.)*+"?|//[^\r\n]*')
 
 
 def read_document(app: App, name: str) -> dict[str, Any]:

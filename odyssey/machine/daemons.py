@@ -9,7 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from rdmp.enrolment import SYSTEM_FOLDER, default_folder
+from rdmp.enrolment import SYSTEM_FOLDER, default_folder, pki_files
+from rdmp.tls import Identity, IdentityError
 
 ETC = SYSTEM_FOLDER.parent
 ASK_SECONDS = 10.0
@@ -17,7 +18,8 @@ ASK_SECONDS = 10.0
 START_SECONDS = 120.0
 """For the stop and the start of a unit, each of which systemd bounds itself."""
 _PROPERTIES = (
-    "LoadState", "ActiveState", "SubState", "UnitFileState", "StatusText", "WatchdogTimestampMonotonic", "InvocationID",
+    "LoadState", "ActiveState", "SubState", "UnitFileState", "StatusText", "InvocationID",
+    "WatchdogTimestampMonotonic", "ExecMainStartTimestampMonotonic",
 )  # fmt: skip
 
 
@@ -50,6 +52,17 @@ class UnitState:
 
     properties: Mapping[str, str]
 
+    @classmethod
+    def of(cls, unit: str) -> UnitState:
+        """Ask systemd. Raises MachineError."""
+        lines = run("systemctl", "show", f"--property={','.join(_PROPERTIES)}", f"{unit}.service").splitlines()
+        told = {name: value for name, _, value in (line.partition("=") for line in lines)}
+        return cls({**dict.fromkeys(_PROPERTIES, ""), **told})
+
+    @property
+    def masked(self) -> bool:
+        return self.properties["LoadState"] == "masked"
+
     @property
     def installed(self) -> bool:
         return self.properties["LoadState"] != "not-found"
@@ -73,10 +86,14 @@ class UnitState:
         return self.properties["StatusText"]
 
     @property
-    def silent(self) -> float:
-        """Seconds since the last sign of life of one that is active; 0 where nobody watches for them."""
-        last = int(self.properties["WatchdogTimestampMonotonic"])
-        return time.monotonic() - last / 1e6 if last else 0.0
+    def beat(self) -> float:
+        """Its last sign of life, by `time.monotonic`; 0 where nobody watches for them."""
+        return int(self.properties["WatchdogTimestampMonotonic"] or 0) / 1e6
+
+    @property
+    def started(self) -> float:
+        """When its process began, in seconds since 1970."""
+        return time.time() - time.monotonic() + int(self.properties["ExecMainStartTimestampMonotonic"] or 0) / 1e6
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,11 +114,16 @@ class Daemon:
     def pki(self) -> Path:
         return default_folder(self.role)
 
+    def identity(self) -> Identity | None:
+        """Whose certificate it has; None without one that can be read."""
+        try:
+            return pki_files(self.pki).identity()
+        except (OSError, IdentityError):
+            return None
+
     def state(self) -> UnitState:
         """Ask systemd."""
-        lines = run("systemctl", "show", f"--property={','.join(_PROPERTIES)}", f"{self.unit}.service").splitlines()
-        told = {name: value for name, _, value in (line.partition("=") for line in lines)}
-        return UnitState({**dict.fromkeys(_PROPERTIES, ""), "WatchdogTimestampMonotonic": "0", **told})
+        return UnitState.of(self.unit)
 
     def last_words(self) -> str:
         """The last line that its last process wrote; empty if there is none."""

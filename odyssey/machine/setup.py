@@ -6,11 +6,12 @@ Whatever can be refused is refused before the first file is written, and each st
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import socket
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -22,65 +23,80 @@ from odyssey.machine.daemons import (
     DAEMONS,
     ETC,
     ORCHESTRATOR,
+    START_SECONDS,
     Daemon,
     MachineError,
     has_systemd,
     run,
 )
 from odyssey.machine.examination import of_connection
+from odyssey.machine.record import Record
 from odyssey.security.ca import CA_CERTIFICATE_FILE, CaError, CertificateAuthority
 from rdmp import keys
 from rdmp.endpoints import Endpoint
 from rdmp.enrolment import pki_files
 from rdmp.files import PUBLIC_FILE, make_private_directory, write_together
-from rdmp.tls import Identity, IdentityError
+from rdmp.process import CONNECTED, FolderHeldError, only_one, read_toml
+from rdmp.tls import Identity
 
 CA = ETC / "ca"
 INVENTORY = ETC / "inventory.jsonc"
+RECORD = ETC / "setup.json"
 SWITCHES = ETC / "switches"
+STORE = Path("/var/lib/odyssey/odyssey.db")
+LOCK = Path("/run/odyssey-setup")
 DOCKER = Path("/etc/docker/daemon.json")
 RDMP_PORT, ENROL_PORT, OPENFLOW_PORT = 7420, 7421, 6653
 CONNECT_SECONDS = 15.0
-"""For a member that was started to be let in."""
+"""For a member that was started to be let in, and for Docker to take a setting."""
 NODES, RESERVED_SHARE = 100, 0.1
 """Of a host in the first inventory: its most nodes, and the share of its memory that they leave alone."""
 Say = Callable[[str], None]
 _HEAD = "# Every setting: /usr/share/doc/odyssey/docs/configuration.md. After a change: systemctl restart {unit}\n"
 
 
-def require_ready(daemon: Daemon) -> None:
-    """See that this process can set up a daemon."""
+@contextlib.contextmanager
+def ready_for(daemon: Daemon) -> Iterator[None]:
+    """See that this process can set up a daemon, and keep others from doing so meanwhile."""
     if os.geteuid() != 0:
         raise MachineError(f"only root can write {ETC} and start daemons")
     if not has_systemd():
         raise MachineError("systemd does not run on this machine, and nobody else would start the daemons")
     if not daemon.state().installed:
         raise MachineError(f"the package {daemon.package} is not installed (docs/install.md)")
+    with contextlib.ExitStack() as held:
+        try:
+            held.enter_context(only_one(LOCK, "setup"))
+        except FolderHeldError as error:
+            raise MachineError("another `odysseyctl setup` or `join` is at work on this machine") from error
+        yield
 
 
-def who_is(daemon: Daemon) -> Identity | None:
-    """Whose certificate a daemon of this machine has; None without one that can be read."""
-    try:
-        return pki_files(daemon.pki).identity()
-    except (OSError, IdentityError):
-        return None
+def make_folders(daemon: Daemon) -> None:
+    """Have the folders of a daemon, with their owners, as its package made them: somebody may have removed them."""
+    run("systemd-tmpfiles", "--create", *(f"{name}.conf" for name in {ORCHESTRATOR.package, daemon.package}))
 
 
-def require_new() -> None:
+def require_new(record: Record) -> None:
     """See that a new cluster would take no daemon out of an old one."""
-    if ORCHESTRATOR.config.exists():
+    if ORCHESTRATOR.config.exists() and not record.unfinished:
         raise MachineError(f"this machine is set up: {ORCHESTRATOR.config} exists")
     for daemon in DAEMONS.values():
-        if (who := who_is(daemon)) is not None and not _is_ours(daemon.pki):
+        if (who := daemon.identity()) is not None and not _is_ours(daemon.pki):
             raise MachineError(f"this machine has joined a cluster: {daemon.unit} is {who}")
 
 
 def existing_ca() -> CertificateAuthority | None:
     """The CA that is here already: of a setup that broke off, or with its key in a token."""
+    if not (CA.exists() and any(CA.iterdir())):
+        if old := next((one for one in (pki_files(ORCHESTRATOR.pki).cert, STORE) if one.exists()), None):
+            remedy = "put its copy back; for a new cluster, first remove all of the old one (docs/upgrade.md)"
+            raise MachineError(f"{old} is of a cluster whose CA is not in {CA}; {remedy}")
+        return None
     try:
-        return CertificateAuthority.load(CA, attended=True) if CA.exists() and any(CA.iterdir()) else None
+        return CertificateAuthority.load(CA, attended=True)
     except CaError as error:
-        raise MachineError(f"{str(error).partition('; ')[0]}; put it right, or empty {CA} for a new cluster") from error
+        raise MachineError(f"{str(error).partition('; ')[0]}; put its copy back into {CA}") from error
 
 
 def _is_ours(folder: Path) -> bool:
@@ -95,9 +111,10 @@ def _is_ours(folder: Path) -> bool:
 class FirstMachine:
     """The orchestrator, and with it the controller and the agent, where their packages are here."""
 
-    def __init__(self, answers: Answers, host: str | None, say: Say) -> None:
+    def __init__(self, answers: Answers, host: str | None, record: Record, say: Say) -> None:
         """`host` is which of the hosts this machine is, if any."""
         self._answers = answers
+        self._record = record
         self._say = say
         self.members = {CONTROLLER: "controller"} if CONTROLLER.state().installed else {}
         self.members |= {AGENT: host} if host is not None else {}
@@ -117,8 +134,12 @@ class FirstMachine:
                     raise MachineError(f"{daemon.unit} cannot listen on {self._answers.at(port)}: {why}") from error
 
     def write(self, authority: CertificateAuthority | None) -> None:
-        """Write all files; that of odysseyd last, by which a machine counts as set up."""
-        answers = self._answers
+        """Write all files."""
+        answers, record = self._answers, self._record
+        for daemon in (ORCHESTRATOR, *self.members):
+            make_folders(daemon)
+        record.unfinished = True
+        record.save()
         try:
             if authority is None:
                 authority = CertificateAuthority.create(CA, answers.cluster)
@@ -130,17 +151,17 @@ class FirstMachine:
                 self._certify(authority, "switch", name, SWITCHES / name)
         except CaError as error:
             raise MachineError(str(error)) from error
-        _write(INVENTORY, inventory.commented(answers, _capacity()), self._say)
+        record.write(INVENTORY, inventory.commented(answers, _capacity()), self._say)
         orchestrators = {"orchestrators": [f"tls:{answers.at(RDMP_PORT)}"]}
         for daemon in self.members:
             listen = {"openflow_listen": answers.at(OPENFLOW_PORT)} if daemon is CONTROLLER else {}
-            _configure(daemon, {**orchestrators, **listen}, self._say)
+            record.write(daemon.config, _configuration(daemon, {**orchestrators, **listen}), self._say)
         own = {
-            "cluster": answers.cluster, "state_dir": "/var/lib/odyssey", "pki_dir": str(ORCHESTRATOR.pki),
+            "cluster": answers.cluster, "state_dir": str(STORE.parent), "pki_dir": str(ORCHESTRATOR.pki),
             "ca_dir": str(CA), "unix_socket": "/run/odyssey/odysseyd.sock", "tls_listen": answers.at(RDMP_PORT),
             "enrol_listen": answers.at(ENROL_PORT),
         }  # fmt: skip
-        _configure(ORCHESTRATOR, own, self._say)
+        record.write(ORCHESTRATOR.config, _configuration(ORCHESTRATOR, own), self._say)
 
     def start(self) -> None:
         """Start the daemons, and wait until they have found each other."""
@@ -150,6 +171,8 @@ class FirstMachine:
         self._say("started odysseyd")
         for daemon in self.members:
             start_member(daemon, self._say)
+        self._record.unfinished = False
+        self._record.save()
 
     def _certify(self, authority: CertificateAuthority, role: str, name: str, folder: Path) -> None:
         """One that is there stays: a switch may have it already."""
@@ -159,22 +182,46 @@ class FirstMachine:
         self._say(f"made the certificate of {role} {name} in {folder}")
 
 
-def require_joinable(daemon: Daemon, name: str, *, force: bool) -> None:
+def require_joinable(daemon: Daemon, name: str, token: str, enrolment: Sequence[Endpoint], *, force: bool) -> None:
     """Refuse, while the token is still good, what would fail after it or was pasted into the wrong window."""
-    require_ready(daemon)
     if daemon is AGENT:
         _docker_settings()
-    if not force and (who := who_is(daemon)) is not None and who.name != name:
-        raise MachineError(f"this is {who.name}, and the command is for {name}; if it shall be {name}, add --force")
+    if force or (who := daemon.identity()) is None:
+        return
+    remedy = "if that is what you want, paste the command here with --force at its end"
+    if who.name != name:
+        raise MachineError(f"this is {who.name}, and the command is for {name}; {remedy}")
+    # After a rotation that it has missed, the CA is new and the orchestrator the same.
+    if not _names_any(daemon, enrolment) and not any(pin in token for pin in _trusted(daemon)):
+        raise MachineError(f"this is {who}, and the command leads to another cluster; {remedy}")
 
 
-def configure_member(daemon: Daemon, enrolment: Sequence[Endpoint], say: Say) -> None:
+def _trusted(daemon: Daemon) -> Collection[str]:
+    try:
+        return keys.authorities(pki_files(daemon.pki).ca.read_text("ascii"))
+    except (OSError, ValueError):
+        return ()
+
+
+def _names_any(daemon: Daemon, enrolment: Sequence[Endpoint]) -> bool:
+    """Whether a member's configuration has the address of one of these."""
+    try:
+        named = {Endpoint.parse(text).host for text in read_toml(daemon.config)[daemon.table]["orchestrators"]}
+    except (OSError, ValueError, KeyError, TypeError, AttributeError):
+        return False
+    return not named.isdisjoint(one.host for one in enrolment)
+
+
+def configure_member(daemon: Daemon, enrolment: Sequence[Endpoint], say: Say, *, force: bool) -> None:
     """Tell a member where its orchestrators are: each listens at the port before that of its enrolment."""
     if daemon.config.exists():
-        say(f"kept {daemon.config}")
-        return
+        if not force or _names_any(daemon, enrolment):
+            say(f"kept {daemon.config}")
+            return
+        say(f"moved the configuration for other orchestrators to {daemon.config.replace(f'{daemon.config}.old')}")
     orchestrators = [str(Endpoint("tls", one.host, one.port - 1)) for one in enrolment]
-    _configure(daemon, {"orchestrators": orchestrators}, say)
+    _write(daemon.config, _configuration(daemon, {"orchestrators": orchestrators}))
+    say(f"wrote {daemon.config}")
 
 
 def start_member(daemon: Daemon, say: Say) -> None:
@@ -182,11 +229,9 @@ def start_member(daemon: Daemon, say: Say) -> None:
     if daemon is AGENT:
         _keep_containers(say)
     daemon.start()
-    end = time.monotonic() + CONNECT_SECONDS
-    while (found := of_connection(daemon, daemon.state())).result != "ok":
-        if time.monotonic() > end:
-            raise MachineError(f"{found.text}; {found.remedy}")
-        time.sleep(0.2)
+    if not _comes(lambda: daemon.state().status.startswith(CONNECTED)):
+        found = of_connection(daemon, daemon.state())
+        raise MachineError(f"{found.text}; {found.remedy}")
     say(f"started {daemon.unit}; it is connected to odysseyd")
 
 
@@ -201,29 +246,45 @@ def _docker_settings() -> dict[str, Any]:
 
 
 def _keep_containers(say: Say) -> None:
-    """Docker takes this setting by a reload, which ends no container."""
-    settings = _docker_settings()
-    if settings.get("live-restore") is not True:
-        DOCKER.parent.mkdir(mode=0o755, exist_ok=True)
-        _write(DOCKER, json.dumps({**settings, "live-restore": True}, indent=2) + "\n", say)
-        say("Docker now keeps its containers when it restarts (live-restore)")
-    run("systemctl", "reload-or-restart", "docker", seconds=60)
+    """Docker takes this setting by a reload, which ends no container.
 
+    It refuses to start with a setting that is both in its file and on its command line, so one that it does not take
+    must not stay there.
+    """
 
-def _configure(daemon: Daemon, values: Mapping[str, Any], say: Say) -> None:
-    lines = [f"{key} = {json.dumps(value)}\n" for key, value in values.items()]  # texts and lists are the same in TOML
-    _write(daemon.config, "".join([_HEAD.format(unit=daemon.unit), f"[{daemon.table}]\n", *lines]), say)
+    def restores() -> bool:
+        asked = ("docker", "--host=unix:///var/run/docker.sock", "info", "--format={{.LiveRestoreEnabled}}")
+        return run(*asked).strip() == "true"
 
-
-def _write(file: Path, text: str, say: Say) -> None:
-    """Whole or not at all; what somebody may have written by hand stays beside it, and keeps its mode."""
-    content = text.encode()
-    old, mode = (file.read_bytes(), file.stat().st_mode & 0o777) if file.exists() else (None, PUBLIC_FILE)
-    if old == content:
+    run("systemctl", "start", "docker", seconds=START_SECONDS)
+    if restores():
         return
-    before = {} if old is None else {f"{file.name}.old": (old, mode)}
-    write_together(file.parent, {**before, file.name: (content, mode)})
-    say(f"wrote {file}" + (f"; the one before is {file.name}.old" if before else ""))
+    before, file = _docker_settings(), DOCKER.resolve()
+    file.parent.mkdir(mode=0o755, exist_ok=True)
+    _write(file, json.dumps({**before, "live-restore": True}, indent=2) + "\n")
+    run("systemctl", "reload", "docker")
+    if not _comes(restores):
+        _write(file, json.dumps(before, indent=2) + "\n")
+        raise MachineError(f"Docker does not take live-restore from {DOCKER}; journalctl -u docker tells why")
+    say(f"set live-restore in {DOCKER}: Docker now keeps its containers when it restarts")
+
+
+def _comes(holds: Callable[[], bool]) -> bool:
+    end = time.monotonic() + CONNECT_SECONDS
+    while not (held := holds()) and time.monotonic() < end:
+        time.sleep(0.2)
+    return held
+
+
+def _configuration(daemon: Daemon, values: Mapping[str, Any]) -> str:
+    lines = [f"{key} = {json.dumps(value)}\n" for key, value in values.items()]  # texts and lists are the same in TOML
+    return "".join([_HEAD.format(unit=daemon.unit), f"[{daemon.table}]\n", *lines])
+
+
+def _write(file: Path, text: str) -> None:
+    """Whole or not at all; a file that is there keeps its mode."""
+    mode = file.stat().st_mode & 0o777 if file.exists() else PUBLIC_FILE
+    write_together(file.parent, {file.name: (text.encode(), mode)})
 
 
 def _capacity() -> dict[str, int]:

@@ -28,7 +28,7 @@ class Alarm:
     """One thing that is wrong.
 
     `subject` is `KIND/NAME`: host, node, network, switch, port, nic, border, tx, controller, netconf, certificate,
-    renewal, disk, store or orchestrator. `remedy` is what to do, `since` in seconds since 1970 (None: not known),
+    twin, renewal, disk, store or orchestrator. `remedy` is what to do, `since` in seconds since 1970 (None: not known),
     `affects` the subjects that are wrong only because of it.
     """
 

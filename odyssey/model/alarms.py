@@ -45,8 +45,8 @@ Source = Callable[[Sight], Iterable[Alarm]]
 def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
     """Everything that is wrong, with odysseyd's `own`, worst first; what follows from another is counted there."""
     sources: tuple[Source, ...] = (
-        _fenced, fabric_alarms.controllers, fabric_alarms.switches, _frozen, _hosts, _drains, _networks, _rollouts,
-        _unkept, fabric_alarms.cables, fabric_alarms.ports, _transactions, _netconf, _certificates, _disks,
+        _fenced, _twins, fabric_alarms.controllers, fabric_alarms.switches, _frozen, _hosts, _drains, _networks,
+        _rollouts, _unkept, fabric_alarms.cables, fabric_alarms.ports, _transactions, _netconf, _certificates, _disks,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}
@@ -86,6 +86,15 @@ def _fenced(sight: Sight) -> Iterator[Alarm]:
         remedy = f"if an agent was in another cluster before, move its state_dir away and restart it; else {remedy}"
     severity = Severity.CRITICAL if lost else Severity.MAJOR
     yield Alarm(severity, "store", text, remedy, affects=(*subjects, *(f"tx/{tx}" for tx in held_up)))
+
+
+def _twins(sight: Sight) -> Iterator[Alarm]:
+    """What is heard of such a host is that of either machine, so its cables and nodes seem to be wrong."""
+    for name, addresses in sorted(sight.twins.items()):
+        text = f"{' and '.join(addresses)} both have the certificate of {name}, and throw each other out"
+        remedy = "on the wrong one, type what `odysseyctl host join NAME` prints for its own name, with --force"
+        nodes = (f"node/{node['node']}" for node in sight.nodes if node["host"] == name)
+        yield Alarm(Severity.MAJOR, f"twin/{name}", text, remedy, None, (f"host/{name}", *_cables(sight, name), *nodes))
 
 
 # Hosts

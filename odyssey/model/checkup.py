@@ -30,8 +30,8 @@ class Examined:
     """Of odysseyd."""
     hosts: Mapping[str, Told] = field(default_factory=dict)
     """The answer of each connected agent to `checkup`."""
-    reached: Mapping[str, Json] = field(default_factory=dict)
-    """By host, the other `host` that it tried at `address`, and `why` that failed."""
+    reached: Mapping[str, Sequence[Json]] = field(default_factory=dict)
+    """By host, each other `host` that it tried at `address`, and `why` that failed."""
     connections: Told = field(default_factory=dict)
     """The controller's answer to `connections`."""
 
@@ -42,11 +42,14 @@ def findings_of(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> li
     for name in sorted(sight.connected, key=lambda name: (name in examined.hosts, name)):
         kind = "host" if name in examined.hosts else NETCONF if name == NETCONF else CONTROLLER
         found += _about(f"{kind}/{name}", _of_member(sight, name, examined.release))
-        if kind == "host":
+        if kind == "host" and name not in sight.twins:
             found += _about(f"host/{name}", _of_host(sight, name, examined))
     for name in sorted({*sight.inventory["fabric"]["switches"], *part(examined.connections, "switches")}):
         found += _about(f"switch/{name}", _of_switch(sight, name, examined))
+    for name, peer in part(examined.connections, "peers").items():
+        found += _about(f"border/{name}", _of_border(sight, name, peer))
     explained = {end for host in examined.hosts for end in _explained(sight, host)}
+    explained |= {key for key, port in sight.ports.items() if _is_dead_link(sight, port)}
     told = [one for one in alarms if not one.subject.startswith(_OF_PLATFORMS) and one.subject not in explained]
     return [*map(as_finding, told), *found]
 
@@ -121,9 +124,8 @@ def _of_host(sight: Sight, name: str, examined: Examined) -> Iterator[Finding]:
         yield Finding(one["result"], one["check"], f"{name}: {one['text']}", remedy)
     if told and "exchange" not in told:
         text, remedy = f"{name} does not listen for other hosts", f"on {name}: journalctl -u odyssey-agent tells why"
-        yield Finding("fault", "port", text, remedy)
-    if (tried := examined.reached.get(name)) is not None:
-        yield _of_exchange(name, tried)
+        yield Finding("fault", "other hosts", text, remedy)
+    yield from _of_exchange(name, examined.reached.get(name, ()))
     if (declared := sight.inventory["hosts"].get(name)) is None:
         yield Finding("warning", "inventory", f"{name} is in no inventory, and gets no node", f"name it: {_APPLY}")
         return
@@ -139,12 +141,13 @@ def _of_host(sight: Sight, name: str, examined: Examined) -> Iterator[Finding]:
         yield from _of_cable(sight, f"{name} {nic}", nic, attachment["switch"])
 
 
-def _of_exchange(name: str, tried: Json) -> Finding:
-    port = tried["address"].rpartition(":")[2]
-    if tried.get("why") is None:
-        return Finding("ok", f"port {port}", f"{name} reaches the agent of {tried['host']} at {tried['address']}")
-    text = f"{name} does not reach the agent of {tried['host']} at {tried['address']} ({tried['why']})"
-    return Finding("fault", f"port {port}", text, f"let TCP port {port} pass between hosts: images and volumes use it")
+def _of_exchange(name: str, tries: Sequence[Json]) -> Iterator[Finding]:
+    for tried in (one for one in tries if one["why"] is not None):
+        text = f"{name} does not reach the agent of {tried['host']} at {tried['address']} ({tried['why']})"
+        remedy = f"let TCP port {tried['address'].rpartition(':')[2]} pass between hosts: images and volumes use it"
+        yield Finding("fault", "other hosts", text, remedy)
+    if reached := [one["host"] for one in tries if one["why"] is None]:
+        yield Finding("ok", "other hosts", f"{name} reaches the agents of {named(reached)}")
 
 
 def _of_capacity(name: str, declared: Json, told: Json) -> Iterator[Finding]:
@@ -189,10 +192,13 @@ def _of_switch(sight: Sight, name: str, examined: Examined) -> Iterator[Finding]
     if name not in sight.inventory["fabric"]["switches"]:
         assert there is not None
         yield Finding("warning", "inventory", f"{_described(name, there)}; it is in no inventory", f"name it: {_APPLY}")
+    elif name in sight.unused and there is None:
+        remedy = "once it is back: look at its power, and at its way to TCP port 6653"
+        yield Finding("fault", "connection", f"{name} is out of use, and not connected", remedy)
     elif name in sight.unused:
         yield Finding("warning", "use", f"{name} is out of use", f"odysseyctl switch maintenance {name} off")
     elif not seen:
-        yield Finding("fault", "connection", f"no controller tells of {name}", "where it runs: odysseyctl doctor")
+        yield Finding("fault", "connection", f"no controller tells of {name}", "mend the controller or the store first")
     elif seen["connected"]:
         yield Finding("ok", "connection", _described(name, there) if there else f"{name} is connected")
         if ends := seen.get("certificateEnds"):
@@ -200,11 +206,34 @@ def _of_switch(sight: Sight, name: str, examined: Examined) -> Iterator[Finding]
         if not seen.get("drift"):
             yield Finding("ok", "entries", f"{name} holds the {seen['entries']} entries that were decided")
         for port in seen["ports"]:
-            if port["attached"]["kind"] == "switch":
+            if _is_dead_link(sight, port):
+                text = f"the link from {name}:{port['port']} to {port['attached']['name']} is down"
+                yield Finding("fault", f"port {port['port']}", text, "look at the cable, and at the ports at its ends")
+            elif port["attached"]["kind"] == "switch":
                 yield from _of_cable(sight, f"{name}:{port['port']}", f"port {port['port']}", port["attached"]["name"])
             elif port["attached"]["kind"] == "border" and port["up"]:
                 text = f"port {port['port']} of {name}, to the border {port['attached']['name']}, is up"
                 yield Finding("ok", f"port {port['port']}", text)
+
+
+def _is_dead_link(sight: Sight, port: Json) -> bool:
+    """Whether a port leads to a switch that is there, and is down. Alarms tell that of one end only."""
+    far, there = port["attached"], sight.switches.keys() - sight.away
+    return far["kind"] == "switch" and far["name"] in there and port["up"] is False and port.get("exists", True)
+
+
+def _of_border(sight: Sight, name: str, answer: str) -> Iterator[Finding]:
+    border = sight.inventory["fabric"].get("borders", {}).get(name)
+    if border is None or not any(port["up"] for _, port in sight.ports_to(name)):
+        return
+    who, mac = f"{border['peer']['address']}, the router of the border {name},", border["peer"]["mac"]
+    if answer == "answers":
+        yield Finding("ok", "router", f"{who} answers at {mac}")
+    elif answer == "other MAC":
+        yield Finding("fault", "router", f"{who} has not the MAC address {mac}", "write its own into the inventory")
+    elif answer == "silent":
+        remedy = "look at its cable, its address and its VLAN; one that limits ARP may be well all the same"
+        yield Finding("warning", "router", f"{who} does not answer ARP", remedy)
 
 
 def _described(name: str, there: Json) -> str:
@@ -215,9 +244,11 @@ def _described(name: str, there: Json) -> str:
 def _of_cable(sight: Sight, end: str, check: str, far_switch: str) -> Iterator[Finding]:
     """One end of a cable that is right or silent; all else is an alarm."""
     cable = next((one for one in sight.cables if one["at"] == end), None)
-    if cable is None or far_switch not in sight.switches.keys() - sight.away:
+    if far_switch in sight.unused:
         return
-    if cable["state"] == "right":
+    if cable is None or far_switch not in sight.switches.keys() - sight.away:
+        yield Finding("warning", check, f"the cable of {end} was not tried", f"first: odysseyctl doctor {far_switch}")
+    elif cable["state"] == "right":
         mtu = sight.inventory["fabric"]["mtu"]
         yield Finding("ok", check, f"{end} is cabled to {cable['heard']}, and frames of {mtu} bytes arrive")
     elif cable["state"] in ("silent", "down") and sight.ports.get(f"port/{cable['expected']}", {}).get("up"):

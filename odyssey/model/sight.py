@@ -78,6 +78,8 @@ class Sight:
     """Why nothing is moved at all."""
     refused: Mapping[str, str] = field(default_factory=dict)
     """Why the hub turns somebody away whose certificate has not ended, by `ROLE/NAME`."""
+    twins: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """By participant, the addresses of two machines that have its certificate."""
     certificates: Sequence[Certificate] = ()
     """Of odysseyd, its CA, and everybody who connects, also of those who are refused for it."""
 

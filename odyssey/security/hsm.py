@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Mapping
@@ -119,12 +120,21 @@ class HsmKey(ec.EllipticCurvePrivateKey):
     exchange = private_numbers = private_bytes = __copy__ = __deepcopy__ = _stays
 
 
+def _library(module: Path) -> Path:
+    """The file to load. odysseyd can write the URI, and must not get root's `ca issue` to run a library of its own."""
+    real = module.resolve()
+    for place in (real, *real.parents) if os.geteuid() == 0 else ():
+        if place.exists() and place.stat().st_uid != 0:
+            raise HsmError(f"root does not load {real}, for {place} belongs to another user")
+    return real if os.geteuid() == 0 else module
+
+
 def _ask(uri: KeyUri, digest: str | None, seconds: float, *, attended: bool) -> bytes:
     """The signature of a digest; without one, the public half of a new key. Both in DER."""
     pin, written = _pin(uri.pin_file)
     if _refused.get(uri.text) != written:
         insist = attended or _refused.pop(uri.text, None) is not None  # somebody has just corrected the file
-        request = {"module": str(uri.module), "attributes": uri.attributes, "pin": pin, "insist": insist}
+        request = {"module": str(_library(uri.module)), "attributes": uri.attributes, "pin": pin, "insist": insist}
         answer = _work({**request, "digest": digest}, seconds)
         if "result" in answer:
             return bytes.fromhex(answer["result"])

@@ -47,7 +47,7 @@ def settled(
     """
     if store.inventory is None and not adopt:
         raise Unsettled("the store is empty, so every node would be stopped; import a backup, or take the members")
-    work = _Settling(store, _presumed(store, agents) if intent is None else intent, agents, adopt, now)
+    work = _Settling(store, _presumed(store, agents, adopt) if intent is None else intent, agents, adopt, now)
     if "inventory" in work.intent:
         work.hosts(cluster)
     work.secrets()
@@ -62,15 +62,19 @@ def settled(
     return work.state, work.notes
 
 
-def _presumed(store: Snapshot, agents: Mapping[str, Member]) -> Documents:
-    """Without a controller: the policy of the store, and the nodes of the agents."""
+def _presumed(store: Snapshot, agents: Mapping[str, Member], adopt: bool) -> Documents:
+    """Without a controller: the policy of the store, and those nodes of the agents whose networks it has."""
     intent = {key: one for key, one in whole_intent(store).items() if one.get("host") not in agents}
     for host, agent in sorted(agents.items()):
         for name, held in below(agent.documents, "node/").items():
             spec = held["spec"]
             if (key := naming.network_key(spec["platform"], spec["network"])) not in store.networks:
-                raise Unsettled(f"{host} runs {name}, and only a controller knows {key}; import a newer backup")
-            if f"{host}/{name}" not in store.fenced:
+                if adopt:
+                    raise Unsettled(
+                        f"{host} runs {name}, and only a controller knew {key}; import a newer backup, or settle with "
+                        "--take store, which stops such nodes and keeps their volumes, and apply their platform again"
+                    )
+            elif f"{host}/{name}" not in store.fenced:
                 phase = DRAINING if spec["neighbours"].get("draining") else held["phase"]
                 node = NodeState.parse({**spec, "ordinal": 0, "host": host, "phase": phase})
                 intent[naming.binding_document(name)] = binding(node, phase)

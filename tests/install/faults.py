@@ -38,6 +38,7 @@ def _numbers(first: int, second: int) -> str:
 
 _OPEN = "nft delete table inet wall"
 _AGENT = "systemctl restart odyssey-agent"
+_PKI = "/etc/odyssey/pki"
 _DROP_IN = "/run/systemd/system/odyssey-agent.service.d"
 _LYING = (
     f"mkdir -p {_DROP_IN}; "
@@ -63,7 +64,7 @@ FAULTS = (
         "sw2 says that its datapath id is 0000000000000007",
     ),
     Fault("a firewall before switches", "h1", _firewall(6653), _OPEN, "h1", "sw2 is not connected .*TCP port 6653"),
-    Fault("a firewall between hosts", "h3", _firewall(7422), _OPEN, "h1", "h2 does not reach .* h3 .* port 7422"),
+    Fault("a firewall between hosts", "h3", _firewall(7422), _OPEN, "h1", "h1 does not reach .* h3 .* port 7422"),
     Fault("a firewall before odysseyd", "h1", _firewall(7420), _OPEN, "h2", "not connected to odysseyd.*7420"),
     Fault(
         "a clock is wrong", "h3", _LYING, f"rm -r {_DROP_IN}; systemctl daemon-reload; {_AGENT}", "h1",
@@ -92,6 +93,19 @@ FAULTS = (
     Fault(
         "a full disk", "h1", "mount -t tmpfs -o size=1m,uid=odyssey full /var/lib/odyssey", "umount /var/lib/odyssey",
         "h1", "MiB are free for /var/lib/odyssey -> make room",
+    ),
+    Fault(
+        "another router", "router", "ip link set eth1 address 02:cc:00:00:00:02",
+        "ip link set eth1 address 02:cc:00:00:00:01", "h1", "the router of the border edge, has not the MAC address",
+    ),
+    Fault(
+        "the certificate of another host", "desk",
+        f"ssh h2 mv {_PKI} pki; ssh h3 tar -C / -c {_PKI[1:]} | ssh h2 tar -C / -x; ssh h2 {_AGENT}",
+        f"ssh h2 'rm -r {_PKI}; mv pki {_PKI}; {_AGENT}'", "h1", "192.0.2.12 and 192.0.2.13 both have .* of h3",
+    ),
+    Fault(
+        "an upgrade broke off", "h2", "dpkg --unpack dist/odyssey-agent_*.deb", "dist/install", "h2",
+        "odyssey-agent .* is unpacked -> .*dist/install",
     ),
     Fault(
         "odysseyd is stopped", "h1", "systemctl stop odysseyd", "systemctl start odysseyd", "h1",

@@ -73,7 +73,7 @@ def test_the_way_leads_to_a_platform_that_serves_and_a_content_doctor(walker: Wa
     assert "hello from hello-web-" in serving
     code, findings = walker.doctor("h1", "--wait 2m")
     assert code == 0
-    assert {"ens1", "ens2", "port 49", "port 48", "port 7422", "clock", "certificate", "Docker"} <= {
+    assert {"ens1", "ens2", "port 49", "port 48", "other hosts", "router", "clock", "certificate", "Docker"} <= {
         one["check"] for one in findings if one["result"] == "ok" and one["scope"] == "cluster"
     }
 
@@ -98,6 +98,24 @@ def test_doctor_tells_a_wrong_file_and_a_key_that_its_daemon_cannot_read(walker:
     faults = {(one["subject"], one["check"]) for one in findings if one["result"] == "fault"}
     assert code == 1
     assert {("daemon/odyssey-controller", "certificate"), ("daemon/odyssey-agent", "configuration")} <= faults
+
+
+def test_a_second_setup_keeps_the_answers_the_ca_and_what_was_changed_by_hand(walker: Walker, serving: str) -> None:
+    machines = walker.machines
+    machines.must("h1", "echo '# mine' >> /etc/odyssey/odysseyd.toml; echo '// mine' >> /etc/odyssey/inventory.jsonc")
+    before = machines.must("h1", FILES)
+    machines.must("h1", "odysseyctl setup --force --yes")
+    assert machines.must("h1", FILES) == before
+    done = machines.type("h1", "mv /etc/odyssey/ca kept; odysseyctl setup --force --yes")
+    machines.must("h1", "mv -T kept /etc/odyssey/ca")
+    assert (done.returncode, "whose CA is not in" in done.stdout, machines.must("h1", FILES)) == (3, True, before)
+
+
+def test_root_reads_no_file_for_a_daemon_that_lays_a_link(walker: Walker, serving: str) -> None:
+    folder, key = "/etc/odyssey/pki/controller", "/etc/odyssey/ca/ca.key"
+    walker.machines.must("h1", f"runuser -u odyssey-controller -- ln -sf {key} {folder}/key.pem")
+    walker.machines.must("h1", "odysseyctl host join controller --role controller | sh")
+    assert walker.machines.type("h1", f'grep -rF -e "$(sed -n 2p {key} | tail -c 16)" {folder}').returncode == 1
 
 
 def test_nodes_outlive_the_removal_and_the_purge_of_all_packages(walker: Walker, serving: str) -> None:

@@ -7,6 +7,7 @@ import datetime
 import itertools
 import subprocess
 import tomllib
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ from lab.shell import LabError, run
 from odyssey.machine.daemons import DAEMONS
 from release import changelog, making
 from release.history import VERSION_FILE, Sources
-from release.packages import packages
+from release.packages import SCRIPTS, packages
 from tests.imports import ROOT
 from tests.install.pages import sections
 
@@ -30,7 +31,7 @@ def sources(tmp_path: Path) -> Sources:
     for key, value in {"user.name": "Ada", "user.email": "ada@example.org", "core.hooksPath": "none"}.items():
         made.git("config", key, value)
     commit(made, {str(VERSION_FILE): '__version__ = "0.0.0"\n', "CHANGELOG.md": "# Changelog\n"})
-    commit(made, {"docs/changes/README.md": "how"})
+    commit(made, {"docs/changes/README.md": "how", ".gitignore": "dist"})
     commit(made, {"docs/changes/b.added.md": "It\nflies.\n", "docs/changes/a.fixed.md": "It lands."})
     return made
 
@@ -43,55 +44,74 @@ def commit(sources: Sources, files: dict[str, str]) -> None:
     sources.git("commit", "--quiet", "--message", "Work")
 
 
+def release(sources: Sources, wanted: str | None = None, meanwhile: Callable[[], None] = lambda: None) -> str:
+    """Its packages are one file, which is called as their version is."""
+
+    def build(made: Sources, out: Path) -> None:
+        meanwhile()
+        out.mkdir()
+        (out / made.build_version()).touch()
+
+    version = making.make(sources, wanted, DAY, build, sources.root / "dist")
+    assert [file.name for file in (sources.root / "dist").iterdir()] == [version]
+    return version
+
+
 def test_a_release_is_a_version_a_chapter_a_commit_and_a_tag(sources: Sources) -> None:
-    built: list[str] = []
-    assert making.make(sources, None, DAY, lambda: built.append(sources.build_version())) == "0.1.0"
+    assert release(sources) == "0.1.0"
     commit(sources, {"docs/changes/c.security.md": "It [locks](../a.md)."})
-    assert making.make(sources, None, DAY, lambda: built.append(sources.build_version())) == "0.1.1"
+    assert release(sources) == "0.1.1"
     assert (sources.root / "CHANGELOG.md").read_text(encoding="utf-8") == (
         "# Changelog\n\n## 0.1.1 (2027-01-02)\n\n### Security\n\n- It [locks](docs/a.md).\n\n"
         "## 0.1.0 (2027-01-02)\n\n### Added\n\n- It flies.\n\n### Fixed\n\n- It lands.\n"
     )
-    assert built == [one.version for one in reversed(sources.releases())] == ["0.1.0", "0.1.1"]
+    assert [one.version for one in reversed(sources.releases())] == ["0.1.0", "0.1.1"]
     assert (sources.git("tag").split(), sources.changed()) == (["v0.1.0", "v0.1.1"], [])
     assert [file.name for file in (sources.root / "docs/changes").iterdir()] == ["README.md"]
 
 
-def test_packages_that_fail_leave_no_release(sources: Sources) -> None:
+def test_packages_that_fail_leave_no_release_and_take_no_work_away(sources: Sources) -> None:
     def fail() -> None:
+        (sources.root / "CHANGELOG.md").write_text("written meanwhile", encoding="utf-8")
         raise LabError("no room")
 
     before = sources.git("rev-parse", "HEAD")
     with pytest.raises(LabError, match="no room"):
-        making.make(sources, None, DAY, fail)
-    assert (sources.git("rev-parse", "HEAD"), sources.changed(), sources.git("tag")) == (before, [], "")
+        release(sources, meanwhile=fail)
+    assert (sources.git("rev-parse", "HEAD"), sources.changed(), sources.git("tag")) == (before, ["M CHANGELOG.md"], "")
+
+
+def test_a_commit_that_comes_meanwhile_stays_and_nothing_is_released(sources: Sources) -> None:
+    with pytest.raises(LabError, match="fast-forward"):
+        release(sources, meanwhile=lambda: commit(sources, {"other": "work"}))
+    assert (sources.root / "other").exists() and not (sources.root / "dist").exists() and not sources.releases()
 
 
 @pytest.mark.parametrize("wanted", ["0.0.0", "1.0", "v1.0.0", "01.0.0", "1.0.0\n"])
 def test_a_version_is_three_numbers_and_rises(sources: Sources, wanted: str) -> None:
     with pytest.raises(LabError, match=r"MAJOR\.MINOR\.PATCH"):
-        making.make(sources, wanted, DAY, lambda: None)
+        release(sources, wanted)
 
 
 def test_nothing_is_released_that_is_not_committed_or_would_be_lost(sources: Sources) -> None:
     (sources.root / "docs/changes/c.fix.md").write_text("It is misspelt.", encoding="utf-8")
     with pytest.raises(LabError, match="commit or remove"):
-        making.make(sources, None, DAY, lambda: None)
+        release(sources)
     commit(sources, {})
     with pytest.raises(LabError, match=r"c\.fix\.md needs"):
-        making.make(sources, None, DAY, lambda: None)
+        release(sources)
     with pytest.raises(LabError, match="no fragment"):
         changelog.next_version("0.1.0", {})
 
 
 def test_apt_takes_each_later_build_for_an_upgrade(sources: Sources) -> None:
-    versions = [sources.build_version(), making.make(sources, None, DAY, lambda: None)]
+    versions = [sources.build_version(), release(sources)]
     for number in range(11):
         (sources.root / "draft").write_text(str(number), encoding="ascii")
         versions.append(sources.build_version())
         commit(sources, {"docs/changes/a.fixed.md": "Again."})
         versions.append(sources.build_version())
-    for older, newer in itertools.pairwise([*versions, making.make(sources, None, DAY, lambda: None)]):
+    for older, newer in itertools.pairwise([*versions, release(sources)]):
         run(["dpkg", "--compare-versions", older, "lt", newer])
 
 
@@ -110,7 +130,7 @@ def test_the_packages_have_every_program_and_unit_and_odysseyctl_knows_them() ->
     for daemon in DAEMONS.values():
         unit = (ROOT / "systemd" / f"{daemon.unit}.service").read_text(encoding="utf-8")
         assert f"\nUser={daemon.user}\n" in unit and f"--config {daemon.config}\n" in unit
-    for package, script in itertools.product(made, ("postinst", "prerm", "postrm")):
+    for package, script in itertools.product(made, SCRIPTS):
         subprocess.run(["sh", "-n"], input=package.script(script), text=True, check=True)
 
 

@@ -21,7 +21,7 @@ from odyssey.cli.exits import Exit, Failure, end
 from odyssey.cli.output import WIDE, Output
 from odyssey.cli.parameters import duration
 from odyssey.machine import examination
-from odyssey.machine.daemons import ORCHESTRATOR, MachineError
+from odyssey.machine.daemons import AGENT, DAEMONS, ORCHESTRATOR, MachineError
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.checkup import as_finding
 from rdmp.checkup import Finding
@@ -66,7 +66,7 @@ def doctor(app: App, names: tuple[str, ...], wait: float, strict: bool) -> None:
     findings = [{"scope": scope, **one.to_json()} for scope in ("machine", "cluster") for one in getattr(report, scope)]
     totals = {"faults": counts["fault"], "warnings": counts["warning"]}
     app.out.answer({**totals, "findings": findings, "notes": report.notes}, code)
-    for heading, found in ((f"This machine, {socket.gethostname()}", report.machine), ("The cluster", report.cluster)):
+    for heading, found in ((_this_machine(), report.machine), ("The cluster", report.cluster)):
         if found:
             app.out.heading(heading)
             _show(app.out, found, each=bool(names) or app.out.form == WIDE)
@@ -74,6 +74,11 @@ def doctor(app: App, names: tuple[str, ...], wait: float, strict: bool) -> None:
     for note in report.notes:
         app.out.line(note)
     end(code)
+
+
+def _this_machine() -> str:
+    name, host = socket.gethostname(), AGENT.identity()
+    return f"This machine, {name}" + (f", which is the host {host.name}" if host and host.name != name else "")
 
 
 def _of_all(app: App) -> Report:
@@ -95,6 +100,8 @@ def _of_all(app: App) -> Report:
         report.cluster = _of_cluster(app, report.notes)
     elif used:
         report.notes.append(_ELSEWHERE)
+    elif any(daemon.config.exists() for daemon in DAEMONS.values()):
+        report.machine.append(Finding("fault", "setup", "no daemon runs on this machine", "see above", "daemon"))
     else:
         remedy = "odysseyctl setup on the first machine; on the others, what `odysseyctl host join NAME` prints there"
         report.machine.append(Finding("fault", "setup", "no daemon is set up on this machine", remedy, "daemon"))
@@ -119,6 +126,8 @@ def _of_cluster(app: App, notes: list[str]) -> list[Finding]:
 
 def _of_named(app: App, names: Sequence[str]) -> list[Finding]:
     """Who is missing may be so for a reason that concerns the whole cluster."""
+    if not (app.connection.server or app.connection.socket) and AGENT.identity() and not ORCHESTRATOR.identity():
+        raise Failure("names are known where odysseyd leads; without one, this machine is looked at", Exit.USAGE)
     everything = _of_cluster(app, [])
     known = {name for one in everything for name in _names(one)}
     found = [one for one in everything if not _names(one).isdisjoint(names)]

@@ -28,7 +28,7 @@ from rdmp.roles import JOINING_ROLES
     "--pki", type=click.Path(path_type=Path, file_okay=False), metavar="DIR",
     help="Only fetch the certificate, into this folder; configure and start nothing.",
 )  # fmt: skip
-@click.option("--force", is_flag=True, help="Also on a machine that has joined under another name.")
+@click.option("--force", is_flag=True, help="Also on a machine that has another name, or is in another cluster.")
 def join(app: App, server: str, name: str, role: str, pki: Path | None, force: bool) -> None:
     """Join a cluster with the one-time token in ODYSSEY_TOKEN, else on standard input.
 
@@ -43,7 +43,9 @@ def join(app: App, server: str, name: str, role: str, pki: Path | None, force: b
     daemon, folder = None if pki else DAEMONS.get(role), pki or default_folder(role)
     try:
         if daemon is not None:
-            machine.require_joinable(daemon, name, force=force)
+            click.get_current_context().with_resource(machine.ready_for(daemon))
+            machine.require_joinable(daemon, name, token, endpoints, force=force)
+            machine.make_folders(daemon)
         joined = asyncio.run(enrol(endpoints, token, role, name, folder))
     except (MachineError, EnrolmentError) as error:
         raise Failure(f"not joined: {error}", Exit.REFUSED) from error
@@ -52,7 +54,7 @@ def join(app: App, server: str, name: str, role: str, pki: Path | None, force: b
     app.out.note(f"joined as {joined.identity}; certificate, key and CA are in {folder}")
     if daemon is not None:
         try:
-            machine.configure_member(daemon, endpoints, app.out.note)
+            machine.configure_member(daemon, endpoints, app.out.note, force=force)
             machine.start_member(daemon, app.out.note)
         except (MachineError, OSError) as error:
             advice = "Mend that; `odysseyctl doctor` tells what is left. To join again does no harm."

@@ -18,8 +18,9 @@ from odyssey.machine import setup as machine
 from odyssey.machine.answers import Answers, Known
 from odyssey.machine.daemons import AGENT, CONTROLLER, ORCHESTRATOR, MachineError
 from odyssey.machine.interfaces import Interfaces
+from odyssey.machine.record import Record
 
-_AGAIN = "Mend that; `odysseyctl setup --force` then does what is left. `odysseyctl doctor` tells how far it came."
+_AGAIN = "Mend that; `odysseyctl setup` then does what is left. `odysseyctl doctor` tells how far it came."
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,15 +56,19 @@ _OF_ROUTER = ("router_mac", "gateway")
 class Interview:
     """Gets each answer from its option, else by asking, else as it is proposed. Raises Failure."""
 
-    def __init__(self, app: App, given: Mapping[str, str | None], *, asking: bool, cluster: str | None) -> None:
-        """`cluster` is that of a CA which is here already."""
+    def __init__(
+        self, app: App, given: Mapping[str, str | None], typed: dict[str, str], *, asking: bool, cluster: str | None
+    ) -> None:
+        """`typed` are the answers of the last time, and become these; `cluster` is that of a CA which is here."""
+        self._typed = typed
         self._app = app
         self._given = given
         self._asking = asking
         self._cluster = cluster
         self._interfaces = Interfaces.read()
         self._known: dict[str, Any] = {}
-        self._name = socket.gethostname().partition(".")[0].lower()
+        joined = AGENT.identity()
+        self._name = joined.name if joined else socket.gethostname().partition(".")[0].lower()
 
     def answers(self) -> Answers:
         """All of them."""
@@ -118,6 +123,7 @@ class Interview:
             self._require_fitting(question.name, value)
         except ValueError as error:
             raise Failure(f"{question.option}: {error}", Exit.USAGE) from error
+        self._typed[question.name] = text.strip()
         return value
 
     def _require_fitting(self, name: str, value: Any) -> None:
@@ -134,6 +140,8 @@ class Interview:
 
     def _proposed(self, name: str) -> str | None:
         known, spare = self._known, self._interfaces.spare
+        if name in self._typed and name != "cluster":
+            return self._typed[name]
         match name:
             case "address":
                 return next((its[0] for its in self._interfaces.addresses.values()), None)
@@ -157,20 +165,22 @@ def _options(command: Callable[..., None]) -> Callable[..., None]:
 @_options
 @click.option("--name", metavar="NAME", help="Which of the hosts this machine is, or none (default: its host name).")
 @click.option("--yes", "-y", is_flag=True, help="Ask nothing: take what is proposed where no option says otherwise.")
-@click.option("--force", is_flag=True, help="Also where this was done before. The CA stays, and old files as *.old.")
+@click.option("--force", is_flag=True, help="Ask again. The CA stays, and each file that was changed by hand.")
 def setup(app: App, /, *, yes: bool, force: bool, **given: str | None) -> None:
     """Make this machine the first of a cluster: CA, certificates, configuration, a commented inventory, daemons.
 
     It asks what no option tells, and writes nothing before the last answer. Other machines join afterwards.
     """
     try:
-        machine.require_ready(ORCHESTRATOR)
+        click.get_current_context().with_resource(machine.ready_for(ORCHESTRATOR))
+        record = Record.read(machine.RECORD)
         if not force:
-            _require_new()
+            _require_new(record)
         authority = machine.existing_ca()
-        interview = Interview(app, given, asking=not yes, cluster=authority.cluster if authority else None)
+        cluster = authority.cluster if authority else None
+        interview = Interview(app, given, record.answers, asking=not yes, cluster=cluster)
         answers = interview.answers()
-        first = machine.FirstMachine(answers, interview.own_host(), app.out.note)
+        first = machine.FirstMachine(answers, interview.own_host(), record, app.out.note)
         first.require_possible()
     except (MachineError, OSError) as error:
         raise Failure(f"nothing was done: {error}", Exit.REFUSED) from error
@@ -179,6 +189,8 @@ def setup(app: App, /, *, yes: bool, force: bool, **given: str | None) -> None:
         first.start()
     except (MachineError, OSError) as error:
         raise Failure(str(error), Exit.FAILED, advice=_AGAIN) from error
+    except KeyboardInterrupt:
+        raise Failure("interrupted half way", Exit.INTERRUPTED, advice="`odysseyctl setup` does what is left") from None
     steps = _next_steps(answers, first)
     started = [daemon.unit for daemon in (ORCHESTRATOR, *first.members)]
     app.out.answer({"cluster": answers.cluster, "inventory": str(machine.INVENTORY), "started": started, "next": steps})
@@ -187,11 +199,11 @@ def setup(app: App, /, *, yes: bool, force: bool, **given: str | None) -> None:
         app.out.line(f"  {number}. {step}")
 
 
-def _require_new() -> None:
+def _require_new(record: Record) -> None:
     try:
-        machine.require_new()
+        machine.require_new(record)
     except MachineError as error:
-        advice = "`odysseyctl doctor` tells whether all is well here; --force writes its configuration anew"
+        advice = "`odysseyctl doctor` tells whether all is well here; --force asks again"
         raise Failure(f"nothing was done: {error}", Exit.REFUSED, advice=advice) from error
 
 

@@ -112,7 +112,6 @@ class Upgrading(InstallScenario):
         run(["git", "clone", "--quiet", "--no-checkout", str(ROOT), str(walker.sources)])
         Sources(walker.sources).git("checkout", "--quiet", old.commit)
         walker.install()
-        walker.machines.must("desk", "for host in h1 h2 h3; do ssh $host cp -a dist old; done")
         self.measured["from"], walker.sources = old.version, ROOT
         walker.build()
         *before, last = walker.blocks("upgrade.md", "Upgrading")
@@ -128,7 +127,8 @@ class Upgrading(InstallScenario):
         self._changes(walker, "upgraded", 5)
         with self.serving(walker, "the way back", same_nodes=True):
             for host in HOSTS:
-                walker.machines.must(host.name, "old/install --allow-downgrades; odysseyctl doctor --wait 1m")
+                back = f"dist-{old.version}/install --allow-downgrades"
+                walker.machines.must(host.name, f"{back}; odysseyctl doctor --wait 1m")
         self.check(self._releases(walker) == {old.version}, "not all went back")
         self._changes(walker, "back", 3)
 
@@ -160,7 +160,6 @@ class Replacing(InstallScenario):
         with self.serving(walker, "rollout restart"):
             machines.must("h1", "odysseyctl rollout restart hello/web")
         self.check("hello-web" in machines.must("h3", "docker ps"), "the new host gets no node")
-        machines.must("h1", "odysseyctl ca issue switch sw2 --out /etc/odyssey/switches/sw2")
         self._replace(walker, "Replacing a switch", "sw2", (5,))
         with self.serving(walker, "a new certificate", same_nodes=True):
             walker.type(walker.blocks("upgrade.md", "A new certificate"), "a new certificate")
@@ -237,3 +236,27 @@ class Confined(InstallScenario):
         for host in HOSTS:
             told = "journalctl -q -o cat -u 'odyssey*' | grep -E 'Traceback|not permitted|Read-only|denied' || true"
             self.check(not (found := walker.machines.must(host.name, told)), f"in the journal of {host.name}: {found}")
+
+
+class Dying(InstallScenario):
+    name = "install-6"
+    title = "the first machine dies, and its backup lacks a platform; a switch's key is stolen"
+
+    def walk(self, walker: Walker) -> None:
+        walker.install()
+        machines = walker.machines
+        newer = "sed 's/\"hello\"/\"newer\"/; s/172.16.10/172.16.11/' /usr/share/odyssey/hello.json"
+        machines.must("h1", f"{newer} | odysseyctl platform apply -")
+        machines.replace("h1")
+        walker.install((1, 2), only=("h1",))
+        _, files, last = walker.blocks("upgrade.md", "Replacing the first machine")
+        walker.type([files], "the old files")
+        refused = machines.type("h1", last.commands)
+        self.check(refused.returncode and "--take store" in refused.stdout, f"settling said: {refused.stdout[-500:]}")
+        machines.must("h1", f"odysseyctl store settle --take store; {newer} | odysseyctl platform apply -")
+        machines.must("h1", f"for _ in $(seq 60); do odysseyctl status --check && break; sleep 2; done; {WELL}")
+        with self.serving(walker, "afterwards"):
+            machines.must("router", "for _ in $(seq 30); do curl -fsS -m 3 http://172.16.11.1:8080/; done")
+            machines.must("h1", "odysseyctl ca revoke switch/sw2")
+            asked = "odysseyctl doctor sw2"
+            wait_until(lambda: "was revoked" in machines.type("h1", asked).stdout, 60, "sw2 is shut out", poll=1)

@@ -19,6 +19,8 @@ from tests.unit.model.test_alarms import NOW, documents, observed, sight
 Json = dict[str, Any]
 HOSTS = ("h1", "h2", "h3")
 WELL = {"findings": [], "cpus": 8, "memoryMiB": 4096, "addresses": {"eno1": ["192.0.2.9"]}, "exchange": "0.0.0.0:7422"}
+CABLES = {f"h{n} eth{s - 1}": f"sw{s}:{n}" for n in (1, 2, 3) for s in (1, 2)}
+CABLES |= {"sw1:101": "sw2:101", "sw2:101": "sw1:101"}
 EXAMINED = Examined("1.0.0", dict.fromkeys(HOSTS, WELL))
 
 
@@ -33,7 +35,10 @@ def cluster(nic: Json | None = None, cable: str = "right", vitals: Json | None =
     return sight(
         documents=state, agents=agents,
         vitals={**dict.fromkeys(("controller", *HOSTS), told), "h2": {**told, **(vitals or {})}},
-        cables=[{"at": "h2 eth1", "state": cable, "expected": "sw2:2", "heard": "sw2:2", "text": f"it is {cable}"}],
+        cables=[
+            {"at": at, "state": cable if at == "h2 eth1" else "right", "expected": far, "heard": far, "text": "wrong"}
+            for at, far in CABLES.items()
+        ],
         **more,
     )  # fmt: skip
 
@@ -67,7 +72,30 @@ def test_a_narrow_cable_is_blamed_on_the_nic_where_that_is_the_cause() -> None:
 
 def test_a_cable_that_hears_nothing_is_a_fault_unless_its_switch_is_away() -> None:
     assert "disable-fw-lldp" in told(cluster(cable="silent"))
-    assert told(cluster(cable="silent", fabric=samples.report(away=["sw2"]))).startswith("fault switch/sw2")
+    away, *untried = wrong(cluster(cable="silent", fabric=samples.report(away=["sw2"])))
+    assert (away.result, away.subject) == ("fault", "switch/sw2")
+    assert [(one.result, one.text.endswith("was not tried")) for one in untried] == [("warning", True)] * 4
+
+
+def test_a_dead_link_is_told_of_both_switches() -> None:
+    down = [SwitchPort("sw1", 101), SwitchPort("sw2", 101)]
+    assert [one.subject for one in wrong(cluster(fabric=samples.report(down=down)))] == ["switch/sw1", "switch/sw2"]
+
+
+def test_a_switch_that_is_out_of_use_has_to_be_connected_all_the_same() -> None:
+    fabric = samples.report(away=["sw2"])
+    fabric["switches"]["sw2"]["maintenance"] = True
+    assert told(cluster(fabric=fabric)).startswith("fault switch/sw2: sw2 is out of use, and not connected")
+
+
+def test_two_machines_with_one_certificate_are_not_taken_for_wrong_cables() -> None:
+    seen = cluster(cable="wrong", twins={"h2": ("192.0.2.12", "192.0.2.13")})
+    assert told(seen).startswith("fault twin/h2: 192.0.2.12 and 192.0.2.13 both have the certificate of h2")
+
+
+@pytest.mark.parametrize(("answer", "expected"), [("other MAC", "fault"), ("silent", "warning")])
+def test_a_router_that_does_not_answer_is_told(answer: str, expected: str) -> None:
+    assert told(cluster(), replace(EXAMINED, connections={"peers": {"edge": answer}})).startswith(f"{expected} border/")
 
 
 @pytest.mark.parametrize(
@@ -100,7 +128,7 @@ def test_what_a_host_tells_is_said_of_that_host(answer: Any, expected: str) -> N
 
 
 def test_a_firewall_between_hosts_is_found() -> None:
-    tried = {"h1": {"host": "h2", "address": "192.0.2.12:7422", "why": "no answer"}}
+    tried = {"h1": [{"host": "h2", "address": "192.0.2.12:7422", "why": "no answer"}]}
     assert "let TCP port 7422 pass" in told(cluster(), replace(EXAMINED, reached=tried))
 
 

@@ -142,6 +142,17 @@ def test_without_a_controller_the_agents_tell_the_nodes() -> None:
     assert whole_intent(state) == whole_intent(world.state)
 
 
+def test_without_a_controller_the_store_can_be_taken_though_it_lacks_a_platform() -> None:
+    world = running()
+    old = Snapshot().folded({"inventory": world.state.documents()["inventory"]})
+    heard = {**members(world), "controller": Member()}
+    with pytest.raises(Unsettled, match="settle with --take store"):
+        settled(old, heard)
+    state, found = settled(old, heard, adopt=False)
+    assert {one.name for one in state.fenced.values()} == set(world.state.nodes)
+    assert sum("is stopped, its volumes stay" in line for line in found.lines) == len(world.state.nodes)
+
+
 def test_a_controller_that_is_behind_the_store_costs_no_node() -> None:
     world = running()
     stale = members(world)["controller"]
