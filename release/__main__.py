@@ -14,6 +14,10 @@ from release import making, packages
 from release.history import Sources
 
 
+def _tell(line: str) -> None:
+    print(line, flush=True)
+
+
 def main() -> int:
     """Build packages, or make a release; exit code 1 with the reason if that fails."""
     sources = Sources(Path(__file__).resolve().parents[1])
@@ -24,7 +28,7 @@ def main() -> int:
     given = parser.parse_args()
     if given.out.name != "dist":  # whatever is in it goes
         parser.error("--out must be a folder that is called dist")
-    build = functools.partial(packages.build, cache=sources.root / "build", progress=functools.partial(print, flush=True))
+    build = functools.partial(packages.build, cache=sources.root / "build", progress=_tell)
     try:
         if given.command == "make":
             today = datetime.datetime.now(datetime.UTC).date()
