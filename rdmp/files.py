@@ -36,11 +36,11 @@ def as_owner(directory: Path) -> Iterator[None]:
         return
     import ctypes  # nobody else needs it
 
-    libc = ctypes.CDLL(None)
+    libc, roots_way = ctypes.CDLL(None), all(one.stat().st_uid == 0 for one in directory.resolve().parents)
     with contextlib.ExitStack() as back:
         back.callback(libc.setfsgid, libc.setfsgid(owner.st_gid))
         back.callback(libc.setfsuid, libc.setfsuid(owner.st_uid))
-        if not os.path.exists(directory):  # who cannot get there can lay nothing there
+        if roots_way and not os.path.exists(directory):  # whom root does not let get there can lay nothing there
             back.close()
         yield
 

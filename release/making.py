@@ -32,8 +32,12 @@ def make(sources: Sources, wanted: str | None, day: datetime.date, build: Build,
             sources.git("worktree", "add", "--quiet", "--detach", str(apart.root))
             version = _commit(apart, wanted, day)
             build(apart, Path(work, "dist"))
-            sources.git("merge", "--quiet", "--ff-only", apart.git("rev-parse", "HEAD"))
-            sources.git("tag", "--annotate", "--message", f"Odyssey {version}", f"v{version}")
+            apart.git("tag", "--annotate", "--message", f"Odyssey {version}", f"v{version}")
+            try:
+                sources.git("merge", "--quiet", "--ff-only", apart.git("rev-parse", "HEAD"))
+            except LabError:
+                sources.git("tag", "--delete", f"v{version}")
+                raise
             shutil.rmtree(out, ignore_errors=True)
             shutil.move(Path(work, "dist"), out)
     finally:

@@ -18,7 +18,10 @@ from rdmp.checkup import Finding, of_disk
 ANSWER_SECONDS = 3.0
 """How long the engine may take: who asks waits five."""
 _MACVLAN = "link add p0 type veth peer name p1\nlink add link p0 name m0 type macvlan mode vepa\n"
-_RESTORE = 'set "live-restore": true in /etc/docker/daemon.json, then: systemctl reload docker'
+_RESTORE = (
+    'set "live-restore": true in /etc/docker/daemon.json, then: systemctl reload docker;'
+    " dockerd must not have --live-restore=false as an option"
+)
 
 
 async def look(engine: DockerEngine, *, tagged: bool = False) -> tuple[list[Finding], Mapping[str, Any]]:

@@ -2,8 +2,8 @@
 """Whether the peer of a border is there, and has the MAC address that the inventory says.
 
 No entry leads its frames to the controller, and a TCAM has no room for one. So it is sent a burst of ARP requests
-(RFC 826), and the counters of the ports tell whether as many frames come back. Other traffic can hide a fault, and
-never feigns one.
+(RFC 826), and the counters of the ports tell whether as many frames come back. Other traffic can hide a fault; to
+feign one it would have to come and go in step with the questions, twice.
 """
 
 from __future__ import annotations
@@ -24,19 +24,25 @@ Peer = Literal["answers", "other MAC", "silent", "unknown"]
 
 
 async def peer_of(switches: Switches, fabric_mac: int, border: Border) -> Peer:
-    """Ask at the MAC address of the inventory; if nothing comes, ask everybody."""
+    """Ask at the MAC address of the inventory, and everybody, in turns: late answers must not look like a fault."""
     ports = {port for port in border.ports if switches.connection(port.switch) is not None}
-    outcomes: tuple[tuple[int, Peer], ...] = ((border.peer_mac, "answers"), (BROADCAST, "other MAC"))
-    for destination, outcome in outcomes:
-        if not (before := await received(switches, ports)):
-            return "unknown"
+
+    async def answers(destination: int) -> bool:
+        before = await received(switches, ports)
         for port in ports:
             await send(switches, port.switch, [(port.number, request(fabric_mac, border, destination))] * BURST)
         await asyncio.sleep(PAUSE)
         after = await received(switches, ports)
-        if 2 * sum(after[port] - before[port] for port in before.keys() & after.keys()) > BURST:
-            return outcome
-    return "silent"
+        return 2 * sum(after[port] - before[port] for port in before.keys() & after.keys()) > BURST
+
+    if not ports:
+        return "unknown"
+    elsewhere = []
+    for _ in range(2):
+        if await answers(border.peer_mac):
+            return "answers"
+        elsewhere.append(await answers(BROADCAST))
+    return "other MAC" if all(elsewhere) else "silent"
 
 
 def request(fabric_mac: int, border: Border, destination: int) -> bytes:

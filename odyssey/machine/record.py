@@ -35,17 +35,21 @@ class Record:
         kept = {name: value for name, value in asdict(self).items() if name != "file"}
         write_together(self.file.parent, {self.file.name: (json.dumps(kept, indent=2).encode() + b"\n", PUBLIC_FILE)})
 
+    def is_changed(self, file: Path) -> bool:
+        """Whether a file holds something else than what was written."""
+        return file.exists() and _digest(file.read_bytes()) != self.written.get(str(file))
+
     def write(self, file: Path, text: str, say: Callable[[str], None]) -> None:
         """Write a file, unless somebody has changed it: then what is new goes beside it, as dpkg has it."""
         content, last = text.encode(), self.written.get(str(file))
         old = file.read_bytes() if file.exists() else None
-        if old is None or _digest(old) == last:
+        if not self.is_changed(file):
             if old != content:
                 write_together(file.parent, {file.name: (content, PUBLIC_FILE)})
                 say(f"wrote {file}")
         elif old != content and _digest(content) != last:
             write_together(file.parent, {f"{file.name}.new": (content, PUBLIC_FILE)})
-            say(f"kept {file}, which was changed by hand; these answers give {file.name}.new")
+            say(f"kept {file}, which setup did not write so; these answers give {file.name}.new")
             return
         self.written[str(file)] = _digest(content)
         self.save()

@@ -15,6 +15,9 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import rsa
+
 from odyssey.machine import inventory
 from odyssey.machine.answers import Answers
 from odyssey.machine.daemons import (
@@ -46,12 +49,13 @@ SWITCHES = ETC / "switches"
 STORE = Path("/var/lib/odyssey/odyssey.db")
 LOCK = Path("/run/odyssey-setup")
 DOCKER = Path("/etc/docker/daemon.json")
-RDMP_PORT, ENROL_PORT, OPENFLOW_PORT = 7420, 7421, 6653
+RDMP_PORT, ENROL_PORT, EXCHANGE_PORT, OPENFLOW_PORT = 7420, 7421, 7422, 6653
 CONNECT_SECONDS = 15.0
 """For a member that was started to be let in, and for Docker to take a setting."""
 NODES, RESERVED_SHARE = 100, 0.1
 """Of a host in the first inventory: its most nodes, and the share of its memory that they leave alone."""
 Say = Callable[[str], None]
+_LEAVE = "to leave that, drain it and remove all of Odyssey here (docs/upgrade.md)"
 _HEAD = "# Every setting: /usr/share/doc/odyssey/docs/configuration.md. After a change: systemctl restart {unit}\n"
 
 
@@ -77,13 +81,14 @@ def make_folders(daemon: Daemon) -> None:
     run("systemd-tmpfiles", "--create", *(f"{name}.conf" for name in {ORCHESTRATOR.package, daemon.package}))
 
 
-def require_new(record: Record) -> None:
-    """See that a new cluster would take no daemon out of an old one."""
-    if ORCHESTRATOR.config.exists() and not record.unfinished:
-        raise MachineError(f"this machine is set up: {ORCHESTRATOR.config} exists")
-    for daemon in DAEMONS.values():
+def require_new(record: Record, *, force: bool) -> None:
+    """See that no daemon is taken out of its cluster."""
+    if ORCHESTRATOR.config.exists() and not (force or record.unfinished):
+        remedy = "`odysseyctl doctor` tells whether all is well, and --force asks again"
+        raise MachineError(f"this machine is set up: {ORCHESTRATOR.config} exists; {remedy}")
+    for daemon in DAEMONS.values() if ORCHESTRATOR.identity() is None else ():
         if (who := daemon.identity()) is not None and not _is_ours(daemon.pki):
-            raise MachineError(f"this machine has joined a cluster: {daemon.unit} is {who}")
+            raise MachineError(f"this machine has joined a cluster: {daemon.unit} is {who}; {_LEAVE}")
 
 
 def existing_ca() -> CertificateAuthority | None:
@@ -108,6 +113,16 @@ def _is_ours(folder: Path) -> bool:
     return True
 
 
+def _is_usable(folder: Path, owner: Identity, *, use_rsa: bool) -> bool:
+    try:
+        pki_files(folder).client_context()
+        found = pki_files(folder).certificate()
+    except (OSError, ValueError):
+        return False
+    fits = not use_rsa or isinstance(x509.load_der_x509_certificate(found.der).public_key(), rsa.RSAPublicKey)
+    return fits and found.identity == owner and found.fault(time.time()) is None and _is_ours(folder)
+
+
 class FirstMachine:
     """The orchestrator, and with it the controller and the agent, where their packages are here."""
 
@@ -119,10 +134,13 @@ class FirstMachine:
         self.members = {CONTROLLER: "controller"} if CONTROLLER.state().installed else {}
         self.members |= {AGENT: host} if host is not None else {}
 
-    def require_possible(self) -> None:
-        """Refuse what would fail half way."""
+    def require_possible(self, *, moved: bool) -> None:
+        """Refuse what would fail half way; `moved`: the address is another than the last time."""
         if AGENT in self.members:
-            _docker_settings()
+            _require_docker()
+        for daemon in (ORCHESTRATOR, *self.members) if moved else ():
+            if self._record.is_changed(daemon.config):
+                raise MachineError(f"{daemon.config} was changed by hand: change the address in each *.toml yourself")
         ports = {RDMP_PORT: ORCHESTRATOR, ENROL_PORT: ORCHESTRATOR, OPENFLOW_PORT: CONTROLLER}
         family = socket.AF_INET6 if self._answers.address.version == 6 else socket.AF_INET
         for port, daemon in ports.items():
@@ -155,6 +173,7 @@ class FirstMachine:
         orchestrators = {"orchestrators": [f"tls:{answers.at(RDMP_PORT)}"]}
         for daemon in self.members:
             listen = {"openflow_listen": answers.at(OPENFLOW_PORT)} if daemon is CONTROLLER else {}
+            listen = listen or _listening(daemon, str(answers.address))
             record.write(daemon.config, _configuration(daemon, {**orchestrators, **listen}), self._say)
         own = {
             "cluster": answers.cluster, "state_dir": str(STORE.parent), "pki_dir": str(ORCHESTRATOR.pki),
@@ -175,25 +194,25 @@ class FirstMachine:
         self._record.save()
 
     def _certify(self, authority: CertificateAuthority, role: str, name: str, folder: Path) -> None:
-        """One that is there stays: a switch may have it already."""
-        if _is_ours(folder) and pki_files(folder).identity() == Identity(authority.cluster, role, name):
-            return
-        authority.issue(role, name, folder, use_rsa=role == "switch" and self._answers.profile == "nexus9000")
-        self._say(f"made the certificate of {role} {name} in {folder}")
+        """One that can be used stays: a switch may have it already."""
+        use_rsa = role == "switch" and self._answers.profile == "nexus9000"
+        if not _is_usable(folder, Identity(authority.cluster, role, name), use_rsa=use_rsa):
+            authority.issue(role, name, folder, use_rsa=use_rsa)
+            self._say(f"made the certificate of {role} {name} in {folder}")
 
 
 def require_joinable(daemon: Daemon, name: str, token: str, enrolment: Sequence[Endpoint], *, force: bool) -> None:
     """Refuse, while the token is still good, what would fail after it or was pasted into the wrong window."""
     if daemon is AGENT:
-        _docker_settings()
-    if force or (who := daemon.identity()) is None:
+        _require_docker()
+    if (who := daemon.identity()) is None:
         return
-    remedy = "if that is what you want, paste the command here with --force at its end"
-    if who.name != name:
-        raise MachineError(f"this is {who.name}, and the command is for {name}; {remedy}")
     # After a rotation that it has missed, the CA is new and the orchestrator the same.
     if not _names_any(daemon, enrolment) and not any(pin in token for pin in _trusted(daemon)):
-        raise MachineError(f"this is {who}, and the command leads to another cluster; {remedy}")
+        raise MachineError(f"this is {who}, and the command leads to another cluster; {_LEAVE}")
+    if who.name != name and not force:
+        remedy = f"if it shall be {name}, paste the command here with --force at its end"
+        raise MachineError(f"this is {who.name}, and the command is for {name}; {remedy}")
 
 
 def _trusted(daemon: Daemon) -> Collection[str]:
@@ -212,16 +231,21 @@ def _names_any(daemon: Daemon, enrolment: Sequence[Endpoint]) -> bool:
     return not named.isdisjoint(one.host for one in enrolment)
 
 
-def configure_member(daemon: Daemon, enrolment: Sequence[Endpoint], say: Say, *, force: bool) -> None:
+def configure_member(daemon: Daemon, enrolment: Sequence[Endpoint], say: Say) -> None:
     """Tell a member where its orchestrators are: each listens at the port before that of its enrolment."""
     if daemon.config.exists():
-        if not force or _names_any(daemon, enrolment):
-            say(f"kept {daemon.config}")
-            return
-        say(f"moved the configuration for other orchestrators to {daemon.config.replace(f'{daemon.config}.old')}")
+        say(f"kept {daemon.config}")
+        return
     orchestrators = [str(Endpoint("tls", one.host, one.port - 1)) for one in enrolment]
-    _write(daemon.config, _configuration(daemon, {"orchestrators": orchestrators}))
+    values = {"orchestrators": orchestrators, **_listening(daemon, enrolment[0].host)}
+    _write(daemon.config, _configuration(daemon, values))
     say(f"wrote {daemon.config}")
+
+
+def _listening(daemon: Daemon, orchestrator: str) -> dict[str, str]:
+    """What a member needs in a management network of IPv6: by itself it listens on IPv4."""
+    settings = {AGENT: {"listen": f"[::]:{EXCHANGE_PORT}"}, CONTROLLER: {"openflow_listen": f"[::]:{OPENFLOW_PORT}"}}
+    return settings.get(daemon, {}) if ":" in orchestrator else {}
 
 
 def start_member(daemon: Daemon, say: Say) -> None:
@@ -233,6 +257,15 @@ def start_member(daemon: Daemon, say: Say) -> None:
         found = of_connection(daemon, daemon.state())
         raise MachineError(f"{found.text}; {found.remedy}")
     say(f"started {daemon.unit}; it is connected to odysseyd")
+
+
+def _require_docker() -> None:
+    """See that Docker can be given live-restore."""
+    _docker_settings()
+    with contextlib.suppress(OSError):  # it does not run
+        pid = run("systemctl", "show", "--value", "--property=MainPID", "docker.service").strip()
+        if b"--live-restore=false" in Path("/proc", pid, "cmdline").read_bytes():
+            raise MachineError("dockerd runs with --live-restore=false; take that from /etc/default/docker or its unit")
 
 
 def _docker_settings() -> dict[str, Any]:
@@ -262,10 +295,13 @@ def _keep_containers(say: Say) -> None:
     before, file = _docker_settings(), DOCKER.resolve()
     file.parent.mkdir(mode=0o755, exist_ok=True)
     _write(file, json.dumps({**before, "live-restore": True}, indent=2) + "\n")
-    run("systemctl", "reload", "docker")
-    if not _comes(restores):
+    try:
+        run("systemctl", "reload", "docker")
+        if not _comes(restores):
+            raise MachineError(f"Docker does not take live-restore from {DOCKER}; journalctl -u docker tells why")
+    except BaseException:
         _write(file, json.dumps(before, indent=2) + "\n")
-        raise MachineError(f"Docker does not take live-restore from {DOCKER}; journalctl -u docker tells why")
+        raise
     say(f"set live-restore in {DOCKER}: Docker now keeps its containers when it restarts")
 
 

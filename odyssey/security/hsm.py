@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 import json
 import os
+import stat
 import subprocess
 import sys
 from collections.abc import Mapping
@@ -122,11 +123,17 @@ class HsmKey(ec.EllipticCurvePrivateKey):
 
 def _library(module: Path) -> Path:
     """The file to load. odysseyd can write the URI, and must not get root's `ca issue` to run a library of its own."""
-    real = module.resolve()
-    for place in (real, *real.parents) if os.geteuid() == 0 else ():
-        if place.exists() and place.stat().st_uid != 0:
-            raise HsmError(f"root does not load {real}, for {place} belongs to another user")
-    return real if os.geteuid() == 0 else module
+    if os.geteuid() != 0:
+        return module
+    try:
+        real = module.resolve(strict=True)
+        places = {place: place.stat() for place in (real, *real.parents)}
+    except (OSError, RuntimeError) as error:  # RuntimeError: a loop of links
+        raise HsmError(f"cannot load the library {module}: {error}") from error
+    for place, facts in places.items():
+        if facts.st_uid != 0 or (facts.st_mode & 0o022 and not (place.is_dir() and facts.st_mode & stat.S_ISVTX)):
+            raise HsmError(f"root does not load {real}, for others can change {place}")
+    return real
 
 
 def _ask(uri: KeyUri, digest: str | None, seconds: float, *, attended: bool) -> bytes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import shutil
 from pathlib import Path
 from unittest.mock import Mock
@@ -109,3 +110,17 @@ def test_a_wrong_uri_is_refused_and_not_repeated(uri: str, tmp_path: Path) -> No
     with pytest.raises(CaError, match="PKCS#11 URI") as caught:
         CertificateAuthority.create(tmp_path, "lab", uri)
     assert "4711" not in str(caught.value) and not list(tmp_path.iterdir())
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root is kept from libraries")
+@pytest.mark.parametrize("fault", ["missing", "another's", "writable"])
+def test_root_loads_no_library_that_others_can_change(tmp_path: Path, fault: str) -> None:
+    library, pin = tmp_path / "library.so", tmp_path / "pin"
+    pin.touch(0o600)
+    pin.write_text("1234", encoding="ascii")
+    if fault != "missing":
+        library.touch()
+        library.chmod(0o666 if fault == "writable" else 0o644)
+        os.chown(library, 0 if fault == "writable" else 4321, 0)
+    with pytest.raises(hsm.HsmError, match=r"cannot load the library|root does not load"):
+        hsm.HsmKey.generate(hsm.KeyUri.parse(f"pkcs11:object=ca?module-path={library}&pin-source=file:{pin}"))

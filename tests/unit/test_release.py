@@ -85,6 +85,7 @@ def test_a_commit_that_comes_meanwhile_stays_and_nothing_is_released(sources: So
     with pytest.raises(LabError, match="fast-forward"):
         release(sources, meanwhile=lambda: commit(sources, {"other": "work"}))
     assert (sources.root / "other").exists() and not (sources.root / "dist").exists() and not sources.releases()
+    assert not sources.git("tag")
 
 
 @pytest.mark.parametrize("wanted", ["0.0.0", "1.0", "v1.0.0", "01.0.0", "1.0.0\n"])

@@ -28,7 +28,7 @@ from rdmp.roles import JOINING_ROLES
     "--pki", type=click.Path(path_type=Path, file_okay=False), metavar="DIR",
     help="Only fetch the certificate, into this folder; configure and start nothing.",
 )  # fmt: skip
-@click.option("--force", is_flag=True, help="Also on a machine that has another name, or is in another cluster.")
+@click.option("--force", is_flag=True, help="Also on a machine that has joined under another name.")
 def join(app: App, server: str, name: str, role: str, pki: Path | None, force: bool) -> None:
     """Join a cluster with the one-time token in ODYSSEY_TOKEN, else on standard input.
 
@@ -54,7 +54,7 @@ def join(app: App, server: str, name: str, role: str, pki: Path | None, force: b
     app.out.note(f"joined as {joined.identity}; certificate, key and CA are in {folder}")
     if daemon is not None:
         try:
-            machine.configure_member(daemon, endpoints, app.out.note, force=force)
+            machine.configure_member(daemon, endpoints, app.out.note)
             machine.start_member(daemon, app.out.note)
         except (MachineError, OSError) as error:
             advice = "Mend that; `odysseyctl doctor` tells what is left. To join again does no harm."

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import sys
 from collections.abc import Callable, Mapping
@@ -99,13 +100,13 @@ class Interview:
     def ask(self, question: Question) -> Any:
         """One answer. Only a person at a terminal gets a second try: the next line of a pipe is the next answer."""
         if (text := self._given[question.name]) is not None or not self._asking:
-            text = self._proposed(question.name) if text is None else text
+            text = self._proposed(question) if text is None else text
             if text is None:
                 raise Failure(f"{question.option} is needed: {question.text}", Exit.USAGE)
             return self._read(question, text)
         while True:
             try:
-                text = click.prompt(question.text, self._proposed(question.name), err=True)
+                text = click.prompt(question.text, self._proposed(question), err=True)
                 return self._read(question, str(text))
             except click.Abort:
                 if sys.stdin.isatty():
@@ -138,9 +139,10 @@ class Interview:
             if str(self._known["address"]) in addresses.get(nic, ()):
                 raise ValueError(f"{nic} leads to the management network; nodes need NICs of their own")
 
-    def _proposed(self, name: str) -> str | None:
-        known, spare = self._known, self._interfaces.spare
-        if name in self._typed and name != "cluster":
+    def _proposed(self, question: Question) -> str | None:
+        name, known, spare = question.name, self._known, self._interfaces.spare
+        with contextlib.suppress(KeyError, ValueError):  # the last answer, if it still fits
+            self._require_fitting(name, question.read(self._typed[name], known))
             return self._typed[name]
         match name:
             case "address":
@@ -174,14 +176,13 @@ def setup(app: App, /, *, yes: bool, force: bool, **given: str | None) -> None:
     try:
         click.get_current_context().with_resource(machine.ready_for(ORCHESTRATOR))
         record = Record.read(machine.RECORD)
-        if not force:
-            _require_new(record)
-        authority = machine.existing_ca()
+        machine.require_new(record, force=force)
+        authority, address = machine.existing_ca(), record.answers.get("address")
         cluster = authority.cluster if authority else None
         interview = Interview(app, given, record.answers, asking=not yes, cluster=cluster)
         answers = interview.answers()
         first = machine.FirstMachine(answers, interview.own_host(), record, app.out.note)
-        first.require_possible()
+        first.require_possible(moved=address not in (None, record.answers["address"]))
     except (MachineError, OSError) as error:
         raise Failure(f"nothing was done: {error}", Exit.REFUSED) from error
     try:
@@ -197,14 +198,6 @@ def setup(app: App, /, *, yes: bool, force: bool, **given: str | None) -> None:
     app.out.heading(f"The cluster {answers.cluster} has begun. Next:")
     for number, step in enumerate(steps, 1):
         app.out.line(f"  {number}. {step}")
-
-
-def _require_new(record: Record) -> None:
-    try:
-        machine.require_new(record)
-    except MachineError as error:
-        advice = "`odysseyctl doctor` tells whether all is well here; --force asks again"
-        raise Failure(f"nothing was done: {error}", Exit.REFUSED, advice=advice) from error
 
 
 def _next_steps(answers: Answers, first: machine.FirstMachine) -> list[str]:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -46,7 +47,8 @@ def export(app: App, file: Path, without_audit: bool) -> None:
             except OSError as error:  # the client would take it for a lost connection
                 raise unwritten(error) from error
 
-        with replacing(file.resolve()) as draft:
+        own_link = file.is_symlink() and file.lstat().st_uid == os.geteuid()  # another's could lead root anywhere
+        with replacing(file.resolve() if own_link else file) as draft:
             return client.call("store.export", {"audit": not without_audit}, timeout=EXPORT_SECONDS, on_progress=write)
 
     if str(file) == "-" or (file.exists() and not file.is_file()):
