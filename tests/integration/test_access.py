@@ -172,7 +172,7 @@ async def test_a_command_that_follows_events_ends_with_the_reason(site: Site) ->
 async def test_what_would_shut_out_nobody_is_refused(site: Site) -> None:
     await site.token("alice")
     wrong = {
-        "operator/alcie": "did you mean alice", "opertor/alice": "did you mean operator", "switch/sw11": "mean sw1",
+        "operator/alcie": "did you mean alice", "opertor/alice": "did you mean operator", "switch/sw1": "not heard",
         "orchestrator/odysseyd": "is this orchestrator", "operator/local:root": "", "agent/*": "",
     }  # fmt: skip
     for subject, said in wrong.items():
