@@ -154,8 +154,8 @@ class Replacing(InstallScenario):
             walker.type(walker.blocks("upgrade.md", "Removing a package"), "remove and install")
         with self.serving(walker, "purge and set up again", same_nodes=True):
             machines.must("h1", "apt-get purge -y odyssey; apt-get autoremove -y; ! test -e /usr/lib/odyssey")
-            walker.install((1, 3), only=("h1",))
-            machines.must("h1", WELL)
+            walker.install((1,), only=("h1",))
+            machines.must("h1", f"odysseyctl setup --yes; {WELL}")
         self._replace(walker, "Replacing a host", "h3", (1, 2))
         with self.serving(walker, "rollout restart"):
             machines.must("h1", "odysseyctl rollout restart hello/web")
