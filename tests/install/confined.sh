@@ -70,7 +70,8 @@ ctl ca rotate --next /etc/odyssey/ca-next || test $? = 6
 sleep 10
 for switch in sw1 sw2; do
     ctl ca issue switch $switch --dir /etc/odyssey/ca-next --out /etc/odyssey/switches/$switch
-    ssh h1 tar -C /etc/odyssey/switches -ch $switch/{key,cert,ca}.pem | ssh $switch tar -C /etc/openvswitch -x
+    ssh h1 tar -C /etc/odyssey/switches/$switch -ch {key,cert,ca}.pem | ssh $switch tar -C /etc/openvswitch -x
+    ssh $switch ovs-vsctl set-ssl /etc/openvswitch/{key,cert,ca}.pem
     ssh $switch ovs-appctl bridge/reconnect odyssey
 done
 within 90 ssh h1 'odysseyctl ca status -o json | grep -q "\"phase\": \"steady\""' || { ctl ca status; false; }
