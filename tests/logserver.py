@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""A real rsyslog that takes syslog over TLS, with a CA of its own, as a plain process."""
+"""A real rsyslog that takes syslog over TLS, with a CA of its own, as a plain process.
+
+With GnuTLS: the OpenSSL driver of 8.2302 closes each socket twice, and with it at times the log file (docs/audit.md).
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from tests.waiting import wait_until
 _CONFIG = """
 global(workDirectory="{folder}" defaultNetstreamDriverCAFile="{clients}"
        defaultNetstreamDriverCertFile="{folder}/cert.pem" defaultNetstreamDriverKeyFile="{folder}/key.pem")
-module(load="imtcp" streamDriver.name="ossl" streamDriver.mode="1" streamDriver.authMode="x509/name"
+module(load="imtcp" streamDriver.name="gtls" streamDriver.mode="1" streamDriver.authMode="x509/name"
        permittedPeer=["o1", "o2", "o3"])
 input(type="imtcp" address="{address}" port="{port}")
 if $app-name == "odysseyd" and $msgid == "audit" then action(type="omfile" file="{folder}/audit.log")
