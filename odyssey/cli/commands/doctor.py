@@ -128,7 +128,11 @@ def _of_named(app: App, names: Sequence[str]) -> list[Finding]:
     """Who is missing may be so for a reason that concerns the whole cluster."""
     if not (app.connection.server or app.connection.socket) and AGENT.identity() and not ORCHESTRATOR.identity():
         raise Failure("names are known where odysseyd leads; without one, this machine is looked at", Exit.USAGE)
-    everything = _of_cluster(app, [])
+    notes: list[str] = []
+    everything = _of_cluster(app, notes)
+    if notes:
+        text = "this odysseyd is a standby, and knows neither hosts nor switches"
+        return [Finding("fault", "odysseyd", text, "ask the leader; odysseyctl status names it", "cluster")]
     known = {name for one in everything for name in _names(one)}
     found = [one for one in everything if not _names(one).isdisjoint(names)]
     causes = [one for one in everything if one.check in ("odysseyd", "controller", "refused") and one.result != "ok"]

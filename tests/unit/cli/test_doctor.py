@@ -69,3 +69,10 @@ def test_an_odysseyd_that_is_away_is_a_fault_like_any_other(ctl: Ctl, daemon: Fa
         result = ctl("doctor", *names, "-o", "json")
         (finding,) = json.loads(result.stdout)["findings"]
         assert (result.exit_code, finding["text"].startswith("cannot reach odysseyd")) == (1, True)
+
+
+def test_a_standby_calls_no_name_unknown(ctl: Ctl, daemon: FakeDaemon) -> None:
+    daemon.answers.update({"status": {"role": "standby"}, "alarm.list": {"alarms": []}})
+    assert "This odysseyd is a standby" in ctl("doctor").stdout
+    result = ctl("doctor", "h1")
+    assert (result.exit_code, "is a standby" in result.stdout, "host join" in result.stdout) == (1, True, False)
