@@ -25,6 +25,7 @@ from rdmp.tls import NO_CHECK_TIME, Identity, IdentityError, TlsFiles, how_to_ge
 
 TOKEN_VARIABLE = "ODYSSEY_TOKEN"
 """Environment variable with the token."""
+ENROL_PORT = 7421
 SYSTEM_FOLDER = Path("/etc/odyssey/pki")
 MAX_MESSAGE_BYTES = 64 * 1024
 CONNECT_TIMEOUT = 10.0  # seconds for TCP and TLS

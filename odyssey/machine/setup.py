@@ -37,7 +37,7 @@ from odyssey.machine.record import Record
 from odyssey.security.ca import CA_CERTIFICATE_FILE, CaError, CertificateAuthority
 from rdmp import keys
 from rdmp.endpoints import Endpoint
-from rdmp.enrolment import pki_files
+from rdmp.enrolment import ENROL_PORT, pki_files
 from rdmp.files import PUBLIC_FILE, make_private_directory, write_together
 from rdmp.process import CONNECTED, FolderHeldError, only_one, read_toml
 from rdmp.tls import Identity
@@ -49,7 +49,7 @@ SWITCHES = ETC / "switches"
 STORE = Path("/var/lib/odyssey/odyssey.db")
 LOCK = Path("/run/odyssey-setup")
 DOCKER = Path("/etc/docker/daemon.json")
-RDMP_PORT, ENROL_PORT, EXCHANGE_PORT, OPENFLOW_PORT = 7420, 7421, 7422, 6653
+RDMP_PORT, EXCHANGE_PORT, OPENFLOW_PORT = 7420, 7422, 6653
 CONNECT_SECONDS = 15.0
 """For a member that was started to be let in, and for Docker to take a setting."""
 NODES, RESERVED_SHARE = 100, 0.1

@@ -17,10 +17,9 @@ from odyssey.cli.parameters import duration
 from odyssey.cli.submit import CallOptions, call_options, carry_out
 from odyssey.cli.table import Column
 from odyssey.cli.text import cell, json_text, seconds, since
-from rdmp.enrolment import TOKEN_VARIABLE
+from rdmp.enrolment import ENROL_PORT, TOKEN_VARIABLE
 from rdmp.roles import JOINING_ROLES
 
-ENROL_PORT = 7421
 _WHO = {
     "agent": "On {name}, as root",
     "operator": "As the user who will type odysseyctl --server",
