@@ -37,7 +37,8 @@ ctl platform apply - <<'END'
 END
 ctl exec slow-app-1 -- /bin/busybox touch /dev/shm/ill
 sleep 8
-test "$(ctl exec slow-app-1 -- /bin/busybox ps | grep -c 'sleep 4444')" -le 2
+processes=$(ctl exec slow-app-1 -- /bin/busybox ps)
+test "$(grep -c 'sleep 4444' <<< "$processes")" -le 2
 ctl platform rm slow --yes
 
 echo "== the secret outlives its agent and Docker"
