@@ -10,13 +10,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from lab import databases
+from lab import databases, nameserver
 from lab.settings import (
     ENROL_PORT,
     EXCHANGE_PORT,
     LEASE,
     MANAGEMENT_ADDRESS,
     METRICS_PORTS,
+    NAME_SERVER,
     OPENFLOW_PORT,
     RDMP_PORT,
     SEVERAL,
@@ -68,9 +69,11 @@ def store_of(settings: Settings) -> str:
 
 
 def config_file(settings: Settings, daemon: str) -> Path:
-    """The configuration file of an orchestrator, `controller` or `agent-HOST`."""
+    """The configuration file of an orchestrator, `controller`, `names` or `agent-HOST`."""
     if daemon.startswith("agent-"):
         return agent_directory(settings, daemon.removeprefix("agent-")) / "agent.toml"
+    if daemon == "names":
+        return settings.directory / NAME_SERVER / "names.toml"
     return settings.directory / daemon / ("controller.toml" if daemon == "controller" else "odysseyd.toml")
 
 
@@ -104,6 +107,9 @@ def prepare(settings: Settings) -> None:
             value = secrets.token_urlsafe(PASSWORD_BYTES)
             for host in settings.hosts:
                 _write_private(agent_directory(settings, host) / "secrets" / platform / name, value + "\n")
+    if not pki_directory(settings, "names").exists():
+        CertificateAuthority.load(ca_directory(settings)).issue("names", "names", pki_directory(settings, "names"))
+    nameserver.prepare(settings)
     _write_configs(settings)
 
 
@@ -111,6 +117,7 @@ def _write_configs(settings: Settings) -> None:
     configs = {
         **{name: odysseyd_config(settings, name) for name in settings.orchestrators},
         "controller": controller_config(settings),
+        "names": names_config(settings),
         **{f"agent-{host}": agent_config(settings, host) for host in settings.hosts},
     }
     for daemon, tables in configs.items():
@@ -130,7 +137,7 @@ def changed(tables: Mapping[str, Table], changes: Changes) -> Mapping[str, Table
 
 def forget(settings: Settings) -> None:
     """Remove the cluster: certificates, secrets, the daemons' and the switches' state. Logs stay."""
-    names = ("odysseyd", *SEVERAL, "database", "controller", "pki", *settings.switches)
+    names = ("odysseyd", *SEVERAL, "database", "controller", NAME_SERVER, "pki", *settings.switches)
     parts = [settings.directory / name for name in names]
     for part in [*parts, *(agent_directory(settings, host) for host in settings.hosts)]:
         if not part.exists():
@@ -170,6 +177,18 @@ def controller_config(settings: Settings) -> Mapping[str, Table]:
             "pki_dir": str(pki_directory(settings, "controller")),
             "openflow_listen": f"{MANAGEMENT_ADDRESS}:{OPENFLOW_PORT}",
             "metrics_listen": f"{MANAGEMENT_ADDRESS}:{METRICS_PORTS['controller']}",
+        }
+    }
+
+
+def names_config(settings: Settings) -> Mapping[str, Table]:
+    """Configuration of odyssey-names; read by `names.config`."""
+    return {
+        "names": {
+            "orchestrators": [f"tls:{server}" for server in settings.servers()],
+            "state_dir": str(settings.directory / NAME_SERVER / "state"),
+            "pki_dir": str(pki_directory(settings, "names")),
+            "api_key_file": str(nameserver.places(settings).api_key),
         }
     }
 

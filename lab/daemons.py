@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""The daemons of the lab: `odysseyd` (or `o1` to `o3`), `controller` and one `agent-HOST` for each host."""
+"""The daemons of the lab: `odysseyd` (or `o1` to `o3`), `controller`, each `agent-HOST`, and those of DNS."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from lab import bootstrap, netns, processes
+from lab import bootstrap, nameserver, netns, processes
 from lab.processes import Process
-from lab.settings import ENROL_PORT, OPENFLOW_PORT, RDMP_PORT, SEVERAL, Settings
+from lab.settings import ENROL_PORT, NAME_SERVER, OPENFLOW_PORT, RDMP_PORT, SEVERAL, Settings
 from lab.shell import LabError, run, tail, wait_until
 from rdmp.client import Client
 from rdmp.endpoints import Endpoint
@@ -61,7 +61,9 @@ class Daemons:
             **{name: self._management(name, "odysseyd") for name in settings.orchestrators},
             "controller": self._management("controller", "odyssey-controller"),
             **agents,
+            **(of_dns := self._of_dns()),
         }
+        self.of_dns = tuple(of_dns)
         self.environments: dict[str, Mapping[str, str]] = {}
         """Variables that a daemon gets at its next starts."""
 
@@ -139,8 +141,8 @@ class Daemons:
         self.wait_served(self.serving())
 
     def wait_connected(self) -> None:
-        """Wait until the controller and all agents are connected to odysseyd. Raises LabError that says who is not."""
-        wanted = {"controller", *self._settings.hosts}
+        """Wait until all participants are connected to odysseyd. Raises LabError that says who is not."""
+        wanted = {"controller", "names", *self._settings.hosts}
         missing: set[str] = set(wanted)
 
         def all_there() -> bool:
@@ -152,7 +154,7 @@ class Daemons:
             wait_until(all_there, CONNECT_TIMEOUT, "all participants connected", poll=CALL_POLL)
         except LabError as error:
             first = sorted(missing)[0]
-            name = first if first == "controller" else f"agent-{first}"
+            name = f"agent-{first}" if first in self._settings.hosts else first
             raise LabError(f"not connected to odysseyd: {', '.join(sorted(missing))}{tail(self.log(name))}") from error
 
     def join(self, host: str) -> None:
@@ -207,6 +209,18 @@ class Daemons:
         place = name if name in SEVERAL else "mgmt"
         return self._daemon(name, config.parent, place, [program, "--config", str(config)])
 
+    def _of_dns(self) -> Mapping[str, Process]:
+        """`world` stands for the resolver of a provider; `names` is odyssey-names."""
+        where, config = nameserver.places(self._settings), bootstrap.config_file(self._settings, "names")
+        commands = {
+            "world": nameserver.dnsdist(str(where.dnsdist_conf.with_name("world.conf"))), **nameserver.commands(where),
+            "names": ["odyssey-names", "--config", str(config)],
+        }  # fmt: skip
+        return {
+            name: self._daemon(name, where.root, "edge" if name == "world" else NAME_SERVER, words)
+            for name, words in commands.items()
+        }
+
     def _agent(self, host: str) -> Process:
         directory = bootstrap.agent_directory(self._settings, host)
         words = ["odyssey-agent", "--config", str(directory / "agent.toml")]
@@ -214,9 +228,10 @@ class Daemons:
 
     def _daemon(self, name: str, directory: Path, place: str, words: list[str], log: Path | None = None) -> Process:
         program, *arguments = words
+        program = program if "/" in program else script(program)
         return Process(
             name=name,
-            argv=tuple(netns.inside(self._settings.netns(place), [script(program), *arguments])),
+            argv=tuple(netns.inside(self._settings.netns(place), [program, *arguments])),
             pidfile=directory / f"{name}.pid",
             log=log or directory / f"{name}.log",
             mark=f"{directory}/",

@@ -21,7 +21,7 @@ from lab.daemons import ROOT, Daemons, script
 from lab.engines import Dockerd
 from lab.images import SOURCES, Images
 from lab.settings import MANAGEMENT_ADDRESS, SEVERAL, Settings
-from lab.shell import LabError, Progress, tail, unmount_below, wait_until
+from lab.shell import LabError, Progress, run, tail, unmount_below, wait_until
 from lab.switches import Switch
 
 T = TypeVar("T")
@@ -142,7 +142,7 @@ class Lab:
         return LabStatus(self.settings.directory, tuple(parts))
 
     def start_daemon(self, name: str) -> int:
-        """Start an orchestrator, `controller` or `agent-HOST` unless it runs; return its process number.
+        """Start one of `Daemons.names` unless it runs; return its process number.
 
         It may take a moment until it serves: `wait_connected` waits for all.
         """
@@ -236,8 +236,8 @@ class Lab:
             self.database.up()
             progress(f"the database is up: {self.database.create(bootstrap.DATABASE)}")
         first = self.settings.orchestrators[0]
-        self.daemons.start(first)
-        self.daemons.start("controller")
+        for name in (first, "controller", *self.daemons.of_dns):
+            self.daemons.start(name)
         self.daemons.wait_served(first)
         self.daemons.wait_led()
         progress(f"{self.daemons.serving()} serves")
@@ -280,9 +280,20 @@ class Lab:
             netns.join_bridge(cable.b, topology.BRIDGE)
             netns.set_address(cable.a, f"{settings.management_address(name)}/24")
         client = topology.edge(settings).a
-        for address in (topology.EDGE_ADDRESS, f"{topology.MAIL_SERVER}/32", f"{topology.RESOLVER}/32"):
+        for address in (topology.EDGE_ADDRESS, f"{topology.MAIL_SERVER}/32"):
             netns.set_address(client, address)
         netns.ip(client.netns, f"route replace default via {topology.EDGE_GATEWAY} dev {client.interface}")
+        self._wire_name_server()
+
+    def _wire_name_server(self) -> None:
+        """Behind the border, whose client asks it under the address that it has there."""
+        cable, client = topology.name_server(self.settings), topology.EDGE_ADDRESS.partition("/")[0]
+        netns.connect(cable)
+        netns.set_address(cable.a, f"{topology.RESOLVER}/30")
+        netns.set_address(cable.b, f"{topology.WORLD_RESOLVER}/30")
+        netns.ip(cable.a.netns, f"route replace default via {topology.WORLD_RESOLVER}")
+        netns.ip(cable.b.netns, f"route replace {topology.RESOLVER}/32 dev {cable.b.interface} src {client}")
+        run(netns.inside(cable.b.netns, ["sysctl", "-qw", "net.ipv4.ip_forward=1"]))
 
     def _stop(self, progress: Progress) -> None:
         self.daemons.stop_all()

@@ -18,6 +18,9 @@ DEFAULT_PREFIX = "ody"
 MANAGEMENT_ADDRESS = "192.0.2.1"
 """Address of odysseyd and the controller on the management bridge (RFC 5737, TEST-NET-1)."""
 
+NAME_SERVER = "ns"
+"""The machine with PowerDNS, dnsdist and odyssey-names."""
+
 RDMP_PORT = 7420
 ENROL_PORT = 7421
 EXCHANGE_PORT = 7422
@@ -89,14 +92,14 @@ class Settings:
     @property
     def machines(self) -> tuple[str, ...]:
         """All that have a cable to the management bridge."""
-        return (*self.hosts, *self.switches, *(() if self.store == SQLITE else SEVERAL))
+        return (*self.hosts, *self.switches, NAME_SERVER, *(() if self.store == SQLITE else SEVERAL))
 
     def servers(self, port: int = RDMP_PORT) -> tuple[str, ...]:
         """`ADDRESS:PORT` of each orchestrator."""
         return tuple(f"{self.management_address(name)}:{port}" for name in self.orchestrators)
 
     def netns(self, name: str) -> str:
-        """The network namespace of a host, a switch, `mgmt` or `edge`."""
+        """The network namespace of a host, a switch, `ns`, `mgmt` or `edge`."""
         return f"{self.prefix}-{name}"
 
     def host_number(self, host: str) -> int:
@@ -104,9 +107,11 @@ class Settings:
         return self.hosts.index(host) + 1
 
     def management_address(self, name: str) -> str:
-        """The management address of a host (192.0.2.11 and up), a switch (21 and up) or an orchestrator."""
+        """The management address of a host (192.0.2.11 and up), a switch (21 and up) or another machine."""
         if name == "odysseyd":
             return MANAGEMENT_ADDRESS
+        if name == NAME_SERVER:
+            return "192.0.2.53"
         if name in SEVERAL:
             return f"192.0.2.{31 + SEVERAL.index(name)}"
         if name in self.hosts:

@@ -4,14 +4,14 @@
 ::
 
     edge --- sw1 ===trunk=== sw2        host i: eth0 on port i of sw1, eth1 on port i of sw2
-             | \\            / |         trunk: port 101 on both; edge: port 201 of sw1
-            eth0 \\--hosts--/ eth1      management: one bridge that every host and switch hangs on
+     |       | \\            / |         trunk: port 101 on both; edge: port 201 of sw1
+     ns     eth0 \\--hosts--/ eth1      management: one bridge that every host and switch, and ns, hangs on
 """
 
 from __future__ import annotations
 
 from lab.netns import Cable, End
-from lab.settings import Settings
+from lab.settings import NAME_SERVER, Settings
 
 TRUNK_PORT = 101
 EDGE_PORT = 201
@@ -25,6 +25,8 @@ EDGE_ADDRESS = "203.0.113.2/24"
 EDGE_GATEWAY = "203.0.113.1"
 MAIL_SERVER, RESOLVER = "198.51.100.25", "198.51.100.53"
 """Addresses outside, to which the border client leads (RFC 5737, TEST-NET-2)."""
+WORLD_RESOLVER = "198.51.100.54"
+"""The border client at its cable to the name server."""
 
 
 def nic(number: int) -> str:
@@ -55,6 +57,11 @@ def edge(settings: Settings) -> Cable:
     return Cable(
         End(settings.netns("edge"), EDGE_NIC, EDGE_MAC), End(settings.netns(settings.switches[0]), "p-edge")
     )
+
+
+def name_server(settings: Settings) -> Cable:
+    """The cable between the name server and the border client, which is its router."""
+    return Cable(End(settings.netns(NAME_SERVER), nic(0)), End(settings.netns("edge"), f"t-{NAME_SERVER}"))
 
 
 def fabric_cables(settings: Settings) -> tuple[Cable, ...]:

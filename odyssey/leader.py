@@ -23,6 +23,7 @@ from odyssey.api.forwarding import forwarding
 from odyssey.api.handler import Api, Joining, ServiceCalls
 from odyssey.api.images import Images as ImageQueries
 from odyssey.api.inside import Inside
+from odyssey.api.names import Names
 from odyssey.api.orchestrators import Orchestrators
 from odyssey.api.queries import Queries
 from odyssey.api.renewals import Renewals
@@ -45,6 +46,7 @@ from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.latecomers import Latecomers
 from odyssey.orchestrator.leadership import Leadership
+from odyssey.orchestrator.naming import Naming
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.restoration import Restoration
 from odyssey.orchestrator.scaler import Scaler
@@ -146,11 +148,12 @@ class Leader:
         questions = self.questions = Questions(hub, limits.agent_timeout, leadership.spokesman)
         images = self.images = Images(hub, view, questions)
         couriers = self.couriers = Couriers(view, questions, limits.settle_interval)
-        runner = StepRunner(hub, questions, leadership, images, couriers, limits.drain_poll)
+        naming = self.naming = Naming(hub, view, limits, halt)
+        runner = StepRunner(hub, questions, leadership, images, couriers, naming, limits.drain_poll)
         engine = self.engine = Engine(view, self.calls, questions, runner, limits, halt)
         self.decider = Decider(engine, view, questions, hub, leadership, images, couriers, limits.settle_interval)
         self.scaler = Scaler(engine, view, questions, hub, self.events)
-        self.works += [self.decider.run, self.scaler.run, leadership.run]
+        self.works += [self.decider.run, self.scaler.run, leadership.run, naming.run]
         self.works += [lambda: couriers.run(halt), lambda: images.run(halt)]
 
     def _wire_answers(self) -> None:
@@ -173,7 +176,9 @@ class Leader:
             Fabric(view, questions, alarms), Volumes(view, questions), ImageQueries(view, questions, self.images),
             EventQueries(self.events), Deciding(self.decider, self.events),
             Scaling(self.scaler, self.decider, questions), Checkup(view, questions, hub, alarms),
+            Names(view, self.naming),
         ]  # fmt: skip
+        alarms.sources.append(self.naming.alarms)
         runs = Runs(engine, hub, config.limits.run_time)
         self.inside = Inside(view, self.events, hub, self.roles, runs, engine.starting, self.audit.recorder)
         self.process.metrics.append(Figures(view, questions, self.scaling, self.scaler).now)

@@ -29,6 +29,7 @@ ROLES: Mapping[str, Role] = {
     "agent": Role(participates=True, renews="itself"),  # named after its host
     "controller": Role(participates=True, named="many", renews="itself"),
     "netconf": Role(participates=True, named="one", renews="itself"),
+    "names": Role(participates=True, named="one", renews="itself"),
     "operator": Role(renews="command"),
     "user": Role(joins=False),  # a person who has signed in: counts only with a session
     "publisher": Role(renews="command"),

@@ -24,6 +24,7 @@ ALLOWED: Mapping[str, frozenset[str]] = {
     "odyssey": frozenset({"rdmp", "schemas"}),
     "controller": frozenset({"rdmp", "schemas"}),
     "agents": frozenset({"rdmp", "schemas"}),
+    "names": frozenset({"rdmp", "schemas"}),
     "lab": frozenset({"odyssey", "rdmp", "schemas"}),
     "release": frozenset({"lab"}),
     "node": frozenset(),
@@ -42,6 +43,7 @@ CONFINED: Mapping[str, tuple[str, ...]] = {
     "docker": ("agents.docker", "lab.engineapi"),
     "ncclient": ("controller.netconf",),
     "paramiko": ("controller.netconf",),
+    "dns": ("names.client",),
     "microesb": ("odyssey.services",),
     "jsocket": ("rdmp.blocking",),
 }

@@ -77,6 +77,7 @@ def what_next(demonstration: Demonstration) -> str:
         (f"nsenter --net={lab.netns('edge')} curl -s http://{entrance}/", "be a customer at the border"),
         (f"{ctl} node ls", "where every node runs"),
         (f"{ctl} network scale {platform}/app 4", "watch it happen"),
+        (f"{ctl} names check app.{platform}", "what DNS tells, and who has signed it"),
         (f"{ctl} events --follow", "every step as an event"),
         (f"{ctl} switch flows sw1", "who owns which flow entry"),
         (f"{ctl} tx ls", "every transaction and its decision"),

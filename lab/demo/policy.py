@@ -18,6 +18,7 @@ from itertools import permutations
 from lab.demo import matrix, netns, web
 from lab.demo.matrix import FrameProbe, Rule, Station
 from lab.demo.sniffer import Sniffer, Tap, new_run
+from lab.topology import RESOLVER
 
 BURST = 48  # frames sent without a pause: fewer than a switch port's queue holds
 PAUSE = 0.003  # s between bursts
@@ -110,13 +111,13 @@ def _apart(stations: Sequence[Station]) -> Iterator[tuple[Station, Station]]:
 
 @contextmanager
 def _answering(stations: Sequence[Station], rules: Sequence[Rule]) -> Iterator[None]:
-    """Listen behind the border where nodes may open connections: nothing else serves there."""
+    """Listen behind the border where nodes may open connections: nothing but the name server serves there."""
     outside = [station for station in stations if station.host is None]
     doors = {
         (station.namespace, station.address, rule.port)
         for station in outside
         for rule in rules
-        if rule.protocol == "tcp" and rule.target == station.network
+        if rule.protocol == "tcp" and rule.target == station.network and station.address != RESOLVER
     }
     with ExitStack() as stack:
         for namespace, address, port in doors:

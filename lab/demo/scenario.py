@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from lab import Lab, LabError
-from lab.demo import crash, headless, web
+from lab.demo import crash, headless, names, web
 from lab.demo.load import Counts, Load, LoadError
 from lab.demo.matrix import Station
 from lab.demo.observe import ObserveError
@@ -87,6 +87,7 @@ class Demonstration:
             Step("Send requests through all three tiers", "each answer names app and db node", self.serve),
             Step("Try every path, declared or not", "declared open, all else closed", self.policy),
             Step(f"Scale app from {DOWN} to {UP} under load", "no request fails", self.scale_up),
+            Step("Ask the signed zone over TLS", "it has every node, and delv validates it", self.dns),
             Step(f"Scale app from {UP} back to {DOWN} under load", "no request fails", self.scale_down),
             Step("Make every node of app anew under load", "no request fails", self.update),
             Step("SIGKILL odysseyd in the middle of addNode", "nothing is half done", self.crash),
@@ -215,6 +216,11 @@ class Demonstration:
         await self._load.reaches("before", STEADY)
         return await self._scale(UP, "scale_up")
 
+    async def dns(self) -> Outcome:
+        """What an operator, a node and a customer are told of app."""
+        text, findings = await names.check(self.world, "app")
+        return Outcome(text, tuple(findings))
+
     async def scale_down(self) -> Outcome:
         """Let app shrink."""
         return await self._scale(DOWN, "scale_down")
@@ -320,8 +326,8 @@ class Demonstration:
 
 def left_namespaces(lab: Lab) -> tuple[str, ...]:
     """Network namespaces of the lab that are still there."""
-    names = (*lab.settings.hosts, *lab.settings.switches, "mgmt", "edge")
-    return tuple(f"namespace {lab.netns(name)} is left" for name in names if lab.netns(name).exists())
+    places = (*lab.settings.machines, "mgmt", "edge")
+    return tuple(f"namespace {lab.netns(name)} is left" for name in places if lab.netns(name).exists())
 
 
 def left_processes(lab: Lab) -> tuple[str, ...]:

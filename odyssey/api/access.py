@@ -23,6 +23,7 @@ _REMAINS = {
     "controller": f"switches know of no revocation; {_STOLEN}",
     "switch": "it goes on forwarding, and while it is in use nothing can be changed until it is back",
     "netconf": "it keeps the logins of the switches; if they were stolen, change them",
+    "names": "DNS answers as it was left; if its machine was broken into, the zones need new keys (docs/names.md)",
     "orchestrator": f"members still obey it, and it keeps the login of the store; {_STOLEN}",
 }
 """What a revocation does not take from a role."""

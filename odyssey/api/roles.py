@@ -120,7 +120,7 @@ _TOPICS = {"agent": "node", "controller": "switch"}
 _PARTICIPANT = ("participant:*", "publish:participant.*")
 READING = (
     "status", "*.list", "*.show", "*.get", "logs", "fabric.*", "switch.flows", "switch.ports", "switch.cabling",
-    "netconf.diff", "netconf.backups", "event.range", "*.explain", "subscribe:*",
+    "netconf.diff", "netconf.backups", "names.check", "event.range", "*.explain", "subscribe:*",
 )  # fmt: skip
 """What only looks: `@reading` in the services of a role document stands for it. A probe of a switch is not among it."""
 _READING_WORD = "@reading"

@@ -16,6 +16,7 @@ from odyssey.cli.text import clean, seconds
 SEVERITIES = ("critical", "major", "minor")
 """Worst first."""
 _COLOURS = {"critical": "red", "major": "yellow"}
+FINDING_COLOURS = {"ok": "green", "warning": "yellow", "fault": "red"}
 _INDENT = " " * 10
 
 

@@ -143,5 +143,6 @@ class Daemon:
 ORCHESTRATOR = Daemon("orchestrator", "odysseyd", "odysseyd", "odyssey", "odyssey")
 CONTROLLER = Daemon("controller", "odyssey-controller", "controller", "odyssey-controller", "odyssey-controller")
 NETCONF = Daemon("netconf", "odyssey-netconf", "netconf", "odyssey-controller", "odyssey-netconf")
+NAMES = Daemon("names", "odyssey-names", "names", "odyssey-names", "odyssey-names")
 AGENT = Daemon("agent", "odyssey-agent", "agent", "odyssey-agent", "root")
-DAEMONS = {daemon.role: daemon for daemon in (ORCHESTRATOR, CONTROLLER, NETCONF, AGENT)}
+DAEMONS = {daemon.role: daemon for daemon in (ORCHESTRATOR, CONTROLLER, NETCONF, NAMES, AGENT)}

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
-from odyssey.machine.daemons import AGENT, CONTROLLER, DAEMONS, ORCHESTRATOR, Daemon, UnitState, has_systemd, run
+from odyssey.machine.daemons import AGENT, CONTROLLER, DAEMONS, NAMES, ORCHESTRATOR, Daemon, UnitState, has_systemd, run
 from rdmp.checkup import Finding
 from rdmp.process import CONNECTED
 
@@ -48,9 +48,10 @@ def examine(daemons: dict[Daemon, UnitState]) -> list[Finding]:
 
 def _of_daemon(daemon: Daemon, state: UnitState) -> Iterator[Finding]:
     if not is_used(daemon, state):
-        if daemon in (AGENT, CONTROLLER):  # the others come along with a package that is wanted for more
-            name = "NAME" if daemon is AGENT else "controller --role controller"
-            remedy = f"odysseyctl setup for a new cluster, else what `odysseyctl host join {name}` prints in yours"
+        if daemon in (AGENT, CONTROLLER, NAMES):  # the others come along with a package that is wanted for more
+            name = "NAME" if daemon is AGENT else f"{daemon.role} --role {daemon.role}"
+            first = "" if daemon is NAMES else "odysseyctl setup for a new cluster, else "
+            remedy = f"{first}what `odysseyctl host join {name}` prints in {'yours' if first else 'your cluster'}"
             yield Finding("warning", "service", f"{daemon.unit} is installed, and not set up", remedy)
         return
     own, state = _own_findings(daemon), _after_a_beat(daemon, state)

@@ -37,6 +37,7 @@ _TEXT = """\
 //   6653         switches to {address}: OpenFlow over TLS
 //   7422         hosts to each other: images and volumes
 //   830          odyssey-netconf to switches that have "management" (netconf.md)
+// Names. With "names": {{"zone": ...}} nodes and networks are in signed DNS zones (names.md).
 // Clocks. All machines and switches follow NTP. A switch whose clock is an hour behind refuses new certificates.
 {{
   "$schema": "https://schemas.odyssey.invalid/inventory.schema.json",

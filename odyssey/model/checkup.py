@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from odyssey.model.alarm import Alarm, Severity
-from odyssey.model.naming import CONTROLLER, NETCONF, is_controller
+from odyssey.model.naming import CONTROLLER, NAMES, NETCONF, is_controller
 from odyssey.model.sight import Json, Sight, Silence, Told, part, port_subject, shortened
 from rdmp.checkup import Finding, of_certificate
 from rdmp.texts import named, plural
@@ -40,7 +40,7 @@ def findings_of(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> li
     """Every finding with its subject; what has a more exact finding has no alarm beside it."""
     found = _about("cluster", _of_cluster(sight, alarms, examined))
     for name in sorted(sight.connected, key=lambda name: (name in examined.hosts, name)):
-        kind = "host" if name in examined.hosts else NETCONF if name == NETCONF else CONTROLLER
+        kind = "host" if name in examined.hosts else name if name in (NETCONF, NAMES) else CONTROLLER
         found += _about(f"{kind}/{name}", _of_member(sight, name, examined.release))
         if kind == "host" and name not in sight.twins:
             found += _about(f"host/{name}", _of_host(sight, name, examined))
@@ -92,7 +92,7 @@ def _of_member(sight: Sight, name: str, release: str) -> Iterator[Finding]:
     if "time" in vitals:
         yield _of_clock(name, vitals["ahead"], vitals["doubt"])
     for certificate in sight.certificates:
-        if certificate.identity.name == name and certificate.identity.role in ("agent", CONTROLLER, NETCONF):
+        if certificate.identity.name == name and certificate.identity.role in ("agent", CONTROLLER, NETCONF, NAMES):
             yield from _if_good(certificate, sight.now)
 
 

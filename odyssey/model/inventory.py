@@ -15,6 +15,9 @@ from odyssey.model.profiles import PROFILES, ProfileFacts
 GATEWAY6 = "fe80::1"
 """The IPv6 next hop of nodes where the document names none."""
 
+TTL = 5
+"""Seconds for which a record of DNS may be kept where the document does not say it."""
+
 HARMLESS = frozenset({"AUDIT_WRITE", "FSETID", "SETFCAP", "SETPCAP", "SYS_CHROOT"})
 """Capabilities that any platform may have: Docker gives them to every container, and they end with it."""
 
@@ -151,6 +154,21 @@ class Resolver:
 
 
 @dataclass(frozen=True, slots=True)
+class Zones:
+    """The zones of DNS that hold the cluster's names, each with its final dot; `ttl` is in seconds."""
+
+    forward: str
+    reverse: tuple[str, ...]
+    ttl: int
+
+    @classmethod
+    def parse(cls, names: Mapping[str, Any]) -> Zones:
+        """Parse ``names`` of an inventory that has a zone."""
+        reverse = tuple(f"{zone}." for zone in names.get("reverse", ()))
+        return cls(f"{names['zone']}.", reverse, int(names.get("ttl", TTL)))
+
+
+@dataclass(frozen=True, slots=True)
 class Switch:
     """A switch. `reflects` is what a probe found (yes, no), None where its profile is to be believed.
 
@@ -226,6 +244,7 @@ class Inventory:
     fabric: Fabric
     hosts: Mapping[str, Host]
     resolver: Resolver | None = None
+    zones: Zones | None = None
 
     @property
     def allowed(self) -> Mapping[str, frozenset[str]]:
@@ -242,7 +261,8 @@ class Inventory:
         hosts = {name: _host(name, host) for name, host in sorted(document["hosts"].items())}
         named = document.get("names", {}).get("resolver")
         resolver = Resolver(named["border"], ip_address(named["address"])) if named is not None else None
-        return cls(document, document["cluster"], _fabric(document["fabric"]), hosts, resolver)
+        zones = Zones.parse(document["names"]) if "zone" in document.get("names", {}) else None
+        return cls(document, document["cluster"], _fabric(document["fabric"]), hosts, resolver, zones)
 
     def switches_of(self, host: str) -> tuple[Switch, ...]:
         """The switches on which a host hangs; names that the fabric does not have are a fault told elsewhere."""

@@ -18,6 +18,7 @@ from odyssey.model.fabric_rules import (
 )
 from odyssey.model.faults import by_path, fault
 from odyssey.model.inventory import Fabric, Inventory, SwitchPort
+from odyssey.model.name_rules import zone_faults
 from odyssey.model.snapshot import Snapshot
 from rdmp.roles import reserved_role
 from schemas import Fault
@@ -29,6 +30,7 @@ def inventory_faults(inventory: Inventory, snapshot: Snapshot) -> tuple[Fault, .
         *_fabric_faults(inventory.fabric),
         *fabric_border_faults(inventory.fabric),
         *resolver_faults(inventory),
+        *zone_faults(inventory, snapshot),
         *_port_faults(inventory),
         *owned_faults(inventory, _ports(inventory)),
         *agent_faults(inventory, snapshot),

@@ -20,6 +20,12 @@ An agent's participant name is its host's name."""
 NETCONF = "netconf"
 """Participant name of the daemon that configures switches by NETCONF."""
 
+NAMES = "names"
+"""Participant name of the daemon that keeps the zones of DNS."""
+
+HOSTS, SWITCHES = "hosts", "switches"
+"""The labels in the zone below which machines have their names, as networks have below that of their platform."""
+
 HOSTNAME_LIMIT = 63
 """Octets of one DNS label (RFC 1035, 2.3.4): a node's name is its host name."""
 

@@ -13,6 +13,7 @@ from odyssey.model.fabric_rules import not_native
 from odyssey.model.faults import by_path, fault, network_path
 from odyssey.model.inventory import Inventory
 from odyssey.model.ipam import usable
+from odyssey.model.name_rules import label_faults
 from odyssey.model.naming import HOSTNAME_LIMIT, ORDINAL_DIGITS, network_key, short_key, task_node
 from odyssey.model.platform import Network, Platform
 from odyssey.model.reference_rules import reference_faults
@@ -37,6 +38,7 @@ def platform_faults(platform: Platform, snapshot: Snapshot) -> tuple[Fault, ...]
         found += service_faults(network, snapshot)
         found += scaling_faults(network, platform, snapshot.inventory)
     found += reference_faults(platform, snapshot)
+    found += label_faults(platform, snapshot.inventory)
     found += _clashes(platform, snapshot)
     return by_path(found)
 

@@ -38,6 +38,7 @@ from odyssey.planning.steps import (
     PlanRefused,
     QuietStep,
     TransactionStep,
+    UnnameStep,
     WatchStep,
 )
 from odyssey.planning.watching import stands
@@ -243,7 +244,7 @@ class Engine:
         hidden = frozenset(name for name in {**snapshot.platforms, **snapshot.coming} if not work.may_hear_of(name))
         return replace(
             snapshot, avoid=dict(work.avoid), cut=self.cut, hidden=hidden, asker=work.call.subject, time=time.time(),
-            ill=self.ill, reserved=self.locks.taken(but=work.call.id),
+            ill=self.ill, reserved=self.locks.taken(but=work.call.id), unnamed=self._runner.naming.unnamed(),
         )  # fmt: skip
 
     async def _work(self, work: Work) -> Mapping[str, Any]:
@@ -271,6 +272,7 @@ class Engine:
             raise
         finally:
             self._running.pop(call_id, None)
+            self._runner.naming.forget(call_id)
             await self.locks.release(call_id)
             for tell in self.on_end if work.call.transactions else ():
                 tell()
@@ -391,6 +393,9 @@ class Engine:
                     return await self._retire(work, step, number + 1)
                 await self._runner.drain(step, work.tell)
                 continue
+            if isinstance(step, UnnameStep):
+                await self._runner.naming.unname(step, work.call.id, work.tell)
+                continue
             if isinstance(step, QuietStep):
                 loud = await self._runner.quiet(step, work.tell)
                 if loud is not None and step.required:
@@ -409,7 +414,7 @@ class Engine:
                 continue
             outcome = await self._transact(work, number, step)
             if await self._runner.may_succeed(outcome.record):
-                work.tell({"kind": "message", "text": f"a controller was lost; once more: {step.title}"})
+                work.tell({"kind": "message", "text": f"somebody was lost who can be spared; once more: {step.title}"})
                 outcome = await self._transact(work, number, step)
             record = outcome.record
             if record.state != "committed":

@@ -64,7 +64,7 @@ class Leadership:
         self._view = view
         self._decisions = decisions
         self._limits = limits
-        self._expected = Expected(view)
+        self._expected = Expected(view, PARTICIPANTS[CONTROLLER].documents)
         self._leader: Leader | None = None
         self._revision = 0
         self._standings: dict[str, Standing] = {}
@@ -123,13 +123,12 @@ class Leadership:
         """Wait until somebody leads, at most `leader_timeout`: who took over meanwhile has filled the switches then."""
         await self._hub.until(self._has_leader, self._limits.leader_timeout)
 
-    async def may_succeed(self, record: TxRecord) -> bool:
-        """Tell whether an aborted transaction may succeed once more: it had a controller that is away or behind now.
+    def was_in_the_way(self, record: TxRecord) -> bool:
+        """Tell whether an aborted transaction had a controller that is away or behind now."""
+        return any(is_controller(name) and name not in self._in_step() for name in record.participants)
 
-        Waits at most `leader_timeout` until nothing of it is left that a second one would meet.
-        """
-        if not any(is_controller(name) and name not in self._in_step() for name in record.participants):
-            return False
+    async def over(self, record: TxRecord) -> bool:
+        """Wait until nothing of a transaction is left that a second one would meet, at most `leader_timeout`."""
         return await self._hub.until(
             lambda: record.id not in {one.id for one in self._view.unfinished()}, self._limits.leader_timeout
         )
@@ -371,7 +370,9 @@ class Leadership:
             gone = leads is not None and self._away(name, now)
             return f"away while {leads} leads; it is brought up to date when it is back" if gone else None
         kind = PARTICIPANTS.get(reserved_role(name) or "")
-        if kind is None or kind.required or now - self._awaited[tx, name] < self._limits.leader_wait:
+        if kind is None or kind.required:
+            return None
+        if name in self._hub.connected(kind.role) and now - self._awaited[tx, name] < self._limits.leader_wait:
             return None
         return "it is not required; it is brought up to date when it answers again"
 

@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""What a controller holds beside what it should hold, and how it is brought there. Pure."""
+"""What a participant holds beside what it should hold, and how it is brought there. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass
 from typing import Any
 
 import schemas
 from odyssey.model.naming import is_controller
-from odyssey.planning.documents import whole_intent
+from odyssey.model.snapshot import Snapshot
 from odyssey.state.view import StateView
 from rdmp.records import TxRecord
 
@@ -23,21 +23,26 @@ ORDER = ("inventory", "network", "policy", "expose", "reach", "resolver", "servi
 
 
 class Expected:
-    """What every controller should hold, kept for as long as the state is the same."""
+    """What a kind of participant should hold, kept for as long as the state is the same."""
 
-    def __init__(self, view: StateView) -> None:
+    def __init__(self, view: StateView, documents: Callable[[Snapshot], Mapping[str, Mapping[str, Any]]]) -> None:
         self._view = view
+        self._of = documents
         self._index = -1
         self.documents: Mapping[str, Mapping[str, Any]] = {}
         self.marks: dict[str, str] = {}
         self.digest = schemas.digest({})
+
+    def outdate(self) -> None:
+        """Something has changed that is not in the state."""
+        self._index = -1
 
     def refresh(self) -> None:
         """Follow the state."""
         if self._index == self._view.index:
             return
         self._index = self._view.index
-        documents = whole_intent(self._view.state())
+        documents = self._of(self._view.state())
         self.marks = {
             key: self.marks[key] if self.documents.get(key) == value else schemas.mark(value)
             for key, value in documents.items()
@@ -64,7 +69,7 @@ def differ(held: Mapping[str, str], expected: Mapping[str, str], explained: Set[
 
 
 def explained(name: str, open_records: Iterable[TxRecord]) -> frozenset[str]:
-    """Keys that unfinished transactions change at one controller, now or later."""
+    """Keys that unfinished transactions change at one participant, now or later."""
     found: set[str] = set()
     for record in open_records:
         if (operation := record.participants.get(name)) is not None:

@@ -14,6 +14,7 @@ from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.couriers import Couriers
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.leadership import Leadership
+from odyssey.orchestrator.naming import Naming
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.volumes import copy_volumes
 from odyssey.planning.participants import PARTICIPANTS
@@ -52,8 +53,9 @@ class StepRunner:
 
     def __init__(
         self, hub: Hub, questions: Questions, leadership: Leadership, images: Images, couriers: Couriers,
-        drain_poll: float,
+        naming: Naming, drain_poll: float,
     ) -> None:  # fmt: skip
+        self.naming = naming
         self._images = images
         self._couriers = couriers
         self._hub = hub
@@ -78,6 +80,7 @@ class StepRunner:
                 return Outcome(dataclasses.replace(record, state="aborted", reason=error.message, finished=True))
         preparing = {name: operation["prepare"] or {} for name, operation in step.participants.items()}
         await self._couriers.provide({host: part["start"] for host, part in preparing.items() if "start" in part})
+        record = self.naming.in_or_out(record)
         waiting = dict.fromkeys(record.participants, "waiting")
         progress({"kind": "tx", **told, "state": "preparing", "participants": waiting})
         avoid: dict[str, str] = {}
@@ -88,6 +91,7 @@ class StepRunner:
         def hear(news: TxProgress) -> None:
             if own and news.kind == "created" and loop.time() > stale:
                 loop.call_soon(self.abort, tx_id, "the store was away; it is looked at anew")
+            self.naming.hear(news, record)
             avoid.update(_in_the_way(news, record))
             refusals.extend(_tried(news))
             _tell(news, told, progress)
@@ -104,8 +108,9 @@ class StepRunner:
         return Outcome(ended, avoid if ended.state == "aborted" else {}, refused=bool(refusals))
 
     async def may_succeed(self, record: TxRecord) -> bool:
-        """Tell whether an aborted transaction may succeed once more, because a controller in it was lost."""
-        return record.state == "aborted" and record.seq > 0 and await self._leadership.may_succeed(record)
+        """Tell whether an aborted transaction may succeed once more, without a controller or odyssey-names."""
+        spared = self._leadership.was_in_the_way(record) or self.naming.was_in_the_way(record)
+        return record.state == "aborted" and record.seq > 0 and spared and await self._leadership.over(record)
 
     async def do_without(self, hosts: Mapping[str, str]) -> None:
         """Let no transaction wait for hosts that were given up, each with the reason."""

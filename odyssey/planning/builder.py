@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from odyssey.model.faults import by_path, fault, network_path
 from odyssey.model.ipam import address6_of
 from odyssey.model.naming import (
+    NAMES,
     homes_document,
     mac_of,
     network_document,
@@ -26,6 +27,7 @@ from odyssey.model.state import ADMITTED, DRAINING, RUN, NetworkState, NodeState
 from odyssey.model.thresholds import Hold
 from odyssey.planning.balance import balanced, balanced_with
 from odyssey.planning.documents import neighbours, reachable, service_intent
+from odyssey.planning.names import cache_notes, is_cached, named_nodes
 from odyssey.planning.operations import Draft, listed
 from odyssey.planning.participants import PARTICIPANTS
 from odyssey.planning.steps import (
@@ -40,6 +42,7 @@ from odyssey.planning.steps import (
     Sequel,
     Step,
     TransactionStep,
+    UnnameStep,
     WatchStep,
 )
 from odyssey.planning.summary import closed, crowded, difference, shown
@@ -134,12 +137,33 @@ class Builder:
         """Append the transaction and fold its decision."""
         after = self.now.folded(draft.changes)
         for kind in PARTICIPANTS.values():
-            takes_part = kind.required or self.now.reachable(kind.role)
-            if takes_part and (changes := kind.given(draft.changes, self.now, after)):
+            if not (changes := kind.given(draft.changes, self.now, after)):
+                continue
+            if kind.required:  # nobody may have to wait for what only the others hold
+                draft.hold(*changes)
+            if kind.required or self.now.reachable(kind.role):
                 draft.give(kind.role, kind.stages, changes)
+            elif (note := f"{kind.called} is not there; it is brought up to date when it is back") not in self.notes:
+                self.notes.append(note)
         self._steps.append(draft.finish(self.options.deadline if deadline is None else deadline))
         self._transactions += 1
         self.now = after
+
+    def unname(self, nodes: Sequence[NodeState]) -> None:
+        """Append the pause in which caches of DNS forget nodes that are about to be withdrawn.
+
+        There is none for the last nodes of a network: their clients have nowhere else to go.
+        """
+        names = {node.name for node in nodes}
+        leaving: list[str] = []
+        for key in sorted({node.key for node in nodes}):
+            named = [node.name for node in named_nodes(self.now, key)]
+            if is_cached(self.now, self.network(key)) and not names.issuperset(named):
+                leaving += filter(names.__contains__, named)
+        if leaving and self.now.reachable(NAMES):
+            assert self.now.inventory is not None and self.now.inventory.zones is not None
+            self._steps.append(UnnameStep(tuple(leaving), self.now.inventory.zones.ttl))
+            self.now = replace(self.now, unnamed=self.now.unnamed.union(leaving))
 
     def drain(self, nodes: Iterable[NodeState], *, yields: bool = False) -> None:
         """Append the wait for the connections of draining nodes."""
@@ -246,6 +270,7 @@ class Builder:
         notes = (
             *self.notes, *closed(self._before, self.now), *shown(self._before, self.now),
             *crowded(self.now, self.left_out), *volume_notes(self._before, self.now),
+            *cache_notes(self._before, self.now),
         )  # fmt: skip
         steps = (*((FetchStep(tuple(self._fetches)),) if self._fetches else ()), *self._steps)
         return Plan(self._before.index, steps, changes, frozenset(locks) | reserved, notes, tuple(self.afterwards))

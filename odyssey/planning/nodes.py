@@ -74,6 +74,7 @@ def shrink(builder: Builder, groups: Iterable[Sequence[Network]], target_of: Tar
 
 def withdraw(builder: Builder, nodes: Sequence[NodeState]) -> list[NodeState]:
     """Let nodes drain; returns those of them that can be retired, because their hosts are there."""
+    builder.unname(nodes)
     for batch in builder.batches(nodes):
         turn(builder, batch, DRAINING)
     builder.notes += [f"{one.name} is retired when {one.host} is back" for one in nodes if not builder.reachable(one)]
@@ -172,6 +173,8 @@ def _replace(builder: Builder, sick: Sequence[NodeState]) -> None:
 def turn(builder: Builder, nodes: Sequence[NodeState], phase: str, *, tell: bool = True) -> None:
     """Let nodes that stand be admitted, or drain; those that drain are told, unless they hear nothing any more."""
     builder.add(turning(builder, nodes, phase, tell=tell))
+    if builder.now.unnamed:  # a later node may have the same name
+        builder.now = replace(builder.now, unnamed=builder.now.unnamed.difference(node.name for node in nodes))
 
 
 def turning(builder: Builder, nodes: Sequence[NodeState], phase: str, *, tell: bool = True) -> Draft:

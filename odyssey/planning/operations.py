@@ -119,7 +119,6 @@ class Draft:
     def give(self, participant: str, stages: tuple[str, ...], changes: Mapping[str, Document | None]) -> None:
         """Let a participant set its documents in the first of `stages` that the transaction has; None deletes."""
         self._given[participant] = stages, changes
-        self.hold(*changes)
 
     def finish(self, deadline: float) -> TransactionStep:
         """The step."""

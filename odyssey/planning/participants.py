@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from odyssey.model.naming import CONTROLLER, NETCONF
+from odyssey.model.naming import CONTROLLER, NAMES, NETCONF
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.documents import whole_intent
+from odyssey.planning.names import record_sets, touched_sets
 from odyssey.planning.netconf import device_documents
 
 Documents = Mapping[str, Mapping[str, Any]]
@@ -36,12 +37,14 @@ class ParticipantKind:
     stages: tuple[str, ...] = ()
     reads: tuple[str, ...] = ()
     required: bool = True
+    touched: Callable[[Iterable[str], Snapshot, Snapshot], tuple[Documents, Documents]] | None = None
+    """Where `documents` are many: those of them, before and after, that changes of these state documents may alter."""
 
     def given(self, changes: Mapping[str, Any], before: Snapshot, after: Snapshot) -> dict[str, Any]:
         """What a transaction that makes these `changes` of the state changes for it; None deletes."""
         if not self.stages or not any(key.startswith(self.reads) for key in changes):
             return {}
-        old, new = self.documents(before), self.documents(after)
+        old, new = self.touched(changes, before, after) if self.touched else map(self.documents, (before, after))
         return {key: new.get(key) for key in sorted(old.keys() | new.keys()) if old.get(key) != new.get(key)}
 
 
@@ -54,6 +57,11 @@ PARTICIPANTS: Mapping[str, ParticipantKind] = {
         ParticipantKind(
             NETCONF, "odyssey-netconf", "$.fabric.switches", device_documents, stages=("admit", "retire"),
             reads=("inventory", "platform/"),
+        ),
+        # DNS is told together with the neighbours: after an admission, before a withdrawal, and neither waits its turn.
+        ParticipantKind(
+            NAMES, "odyssey-names", "$.names.zone", record_sets, stages=("neighbours", "admit"),
+            reads=("inventory", "platform/", "node/"), required=False, touched=touched_sets,
         ),
     )
 }  # fmt: skip

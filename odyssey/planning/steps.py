@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
+from odyssey.model.naming import node_document
+from rdmp.texts import named
 from schemas import Fault
 
 
@@ -118,6 +120,28 @@ class DrainStep:
             "hosts": sorted({host for _, host in self.nodes}),
             "timeout": self.timeout,
         }
+
+
+@dataclass(frozen=True, slots=True)
+class UnnameStep:
+    """Take nodes out of the name of their network, and let them serve `ttl` seconds more: caches lead to them."""
+
+    nodes: tuple[str, ...]
+    ttl: int
+
+    @property
+    def title(self) -> str:
+        """What the step does."""
+        return f"take {named(self.nodes)} out of DNS"
+
+    @property
+    def locks(self) -> frozenset[str]:
+        """What it needs for itself."""
+        return frozenset(map(node_document, self.nodes))
+
+    def summary(self) -> dict[str, Any]:
+        """The step as JSON."""
+        return {"kind": "unname", "title": self.title, "nodes": list(self.nodes), "ttl": self.ttl}
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,7 +261,7 @@ class CopyStep:
         }  # fmt: skip
 
 
-Step = TransactionStep | DrainStep | QuietStep | WatchStep | FetchStep | CopyStep
+Step = TransactionStep | DrainStep | UnnameStep | QuietStep | WatchStep | FetchStep | CopyStep
 """What a plan is made of."""
 
 
@@ -277,9 +301,9 @@ class Plan:
     afterwards: tuple[Sequel, ...] = ()
 
     def ahead(self) -> Plan | None:
-        """The first steps, where they change no state and may take hours: they need only locks of their own."""
+        """The first steps, where they change no state and take long: they need only locks of their own."""
         for number, step in enumerate(self.steps, 1):
-            if isinstance(step, CopyStep):
+            if isinstance(step, CopyStep | UnnameStep):
                 return replace(self, steps=self.steps[:number], locks=step.locks)
             if not isinstance(step, FetchStep):
                 break

@@ -94,6 +94,8 @@ def _inventory_change(old: Inventory, new: Inventory) -> str:
     parts += [f"host {name} changed" for name in new.hosts if name in old.hosts and new.hosts[name] != old.hosts[name]]
     if old.document["fabric"] != new.document["fabric"]:
         parts.append("fabric changed")
+    if old.document.get("names") != new.document.get("names"):
+        parts.append("names changed")
     return ", ".join(parts) or "document changed"
 
 

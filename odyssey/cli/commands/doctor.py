@@ -14,7 +14,7 @@ from itertools import groupby
 
 import click
 
-from odyssey.cli.alarmview import labelled
+from odyssey.cli.alarmview import FINDING_COLOURS, labelled
 from odyssey.cli.app import App, Command
 from odyssey.cli.completion import known_names
 from odyssey.cli.exits import Exit, Failure, end
@@ -28,7 +28,6 @@ from rdmp.checkup import Finding
 from rdmp.texts import plural, similar
 
 AGAIN_SECONDS = 1.0
-_COLOURS = {"ok": "green", "warning": "yellow", "fault": "red"}
 _ELSEWHERE = "Cables, MTU, switches and clocks are compared where odysseyd leads: type the same there."
 
 
@@ -146,7 +145,7 @@ def _of_named(app: App, names: Sequence[str]) -> list[Finding]:
 
 def _names(finding: Finding) -> set[str]:
     """Whom it concerns: `nic/h1:ens1` and `certificate/agent/h1` are of h1."""
-    return set(re.findall(r"(?:^controller$)|(?:^netconf$)|(?<=/)[^/:]+(?=:|$)", finding.subject))
+    return set(re.findall(r"^(?:controller|netconf|names)$|(?<=/)[^/:]+(?=:|$)", finding.subject))
 
 
 def _show(out: Output, findings: Sequence[Finding], *, each: bool) -> None:
@@ -155,8 +154,8 @@ def _show(out: Output, findings: Sequence[Finding], *, each: bool) -> None:
     for subject, its in groupby(well, lambda one: one.subject):
         name = subject.rpartition("/")[2]
         for text in [one.text for one in its] if each else [f"{name}: {', '.join(one.check for one in its)}"]:
-            out.lines(labelled("ok", _COLOURS["ok"], text))
+            out.lines(labelled("ok", FINDING_COLOURS["ok"], text))
     for result in ("warning", "fault"):
         for one in findings:
             if one.result == result:
-                out.lines(labelled(result, _COLOURS[result], one.text, one.remedy))
+                out.lines(labelled(result, FINDING_COLOURS[result], one.text, one.remedy))

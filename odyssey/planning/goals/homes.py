@@ -120,6 +120,7 @@ class HomeGoal(NetworkGoal):
         node = builder.now.nodes.get(self.node)
         if node is not None:
             if node.phase == ADMITTED:
+                builder.unname([node])
                 turn(builder, [node], DRAINING)
                 builder.notes.append(
                     f"the gap: {self.node} takes no new connection while it drains (at most {network.drain_timeout:g}"

@@ -102,6 +102,7 @@ class WithdrawGoal(MoveGoal):
 
     def plan(self, builder: Builder) -> Iterable[str]:
         if nodes := self.standing(builder, ADMITTED):
+            builder.unname(() if self.ill else nodes)
             turn(builder, nodes, DRAINING, tell=not self.ill)
         return self.users(builder)
 

@@ -80,7 +80,7 @@ def test_an_odysseyd_that_is_away_or_refuses_offers_nothing(daemon: FakeDaemon, 
     assert offered(daemon.path, "node show ") == []
 
 
-OWN_WORDS = {"topic", "topics", "data", "call_id", "backup"}
+OWN_WORDS = {"topic", "topics", "data", "call_id", "backup", "text"}
 """Arguments that name nothing that odysseyd could list quickly."""
 
 

@@ -13,6 +13,7 @@ from odyssey.orchestrator import steps
 from odyssey.orchestrator.couriers import Couriers
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.leadership import Leadership
+from odyssey.orchestrator.naming import Naming
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.steps import StepRunner
 from odyssey.planning.steps import QuietStep
@@ -56,7 +57,8 @@ def wait(counters: Counters, timeout: float = 10.0) -> tuple[str | None, list[Ma
     told: list[Mapping[str, Any]] = []
     hub = cast(Hub, counters)
     questions = Questions(hub, 1.0, lambda: "controller")
-    runner = StepRunner(hub, questions, cast(Leadership, None), cast(Images, None), cast(Couriers, None), 0.1)
+    unused = cast(Leadership, None), cast(Images, None), cast(Couriers, None), cast(Naming, None)
+    runner = StepRunner(hub, questions, *unused, 0.1)
     step = QuietStep("sw2", (1, 2), packets=10.0, timeout=timeout, required=True)
     return asyncio.run(runner.quiet(step, told.append)), told
 

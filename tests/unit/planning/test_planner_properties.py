@@ -16,14 +16,10 @@ from hypothesis import strategies as st
 from odyssey.model import Snapshot
 from odyssey.planning.goals import ApplyGoal, Goal, plan
 from odyssey.planning.steps import (
-    CopyStep,
     DrainStep,
-    FetchStep,
     PlanOptions,
     PlanRefused,
-    QuietStep,
     TransactionStep,
-    WatchStep,
 )
 from odyssey.services import Wish
 from tests.unit.planning.wishes import (
@@ -251,7 +247,7 @@ def test_a_platform_goes_in_the_reverse_order(document: Json) -> None:
     world.wish(apply_platform(document))
     drained: set[str] = set()
     for step in plan(world.state, remove_platform("shop").goal(world.state)).steps:
-        assert not isinstance(step, QuietStep | WatchStep | FetchStep | CopyStep)
+        assert isinstance(step, DrainStep | TransactionStep)
         if isinstance(step, DrainStep):
             drained.update(node for node, _ in step.nodes)
         elif "withdraw" in step.stages:

@@ -32,6 +32,7 @@ from odyssey.planning.steps import (
     PlanRefused,
     QuietStep,
     Step,
+    UnnameStep,
     WatchStep,
 )
 from odyssey.planning.targets import fresh, names_of
@@ -195,7 +196,7 @@ class World:
                 assert node in self.containers[host]
                 assert self.state.nodes[node].phase == "draining"
             return
-        if isinstance(step, WatchStep | FetchStep | CopyStep):
+        if isinstance(step, WatchStep | FetchStep | CopyStep | UnnameStep):
             return  # others do it
         assert len(step.nodes) == len(set(step.nodes)), "a node is named twice"
         assert not self.state.reserved.intersection(step.objects)

@@ -1,0 +1,161 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Asks dnsdist over TLS in the name of any client, and follows the chain of trust of what it is told.
+
+The client's address goes before the question, by the PROXY protocol: so the rules that answer are those that answer the
+client itself. The server tells its view as its NSID (RFC 5001).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import ssl
+import struct
+import time
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from ipaddress import ip_address
+from typing import Any
+
+import dns.dnssec
+import dns.edns
+import dns.exception
+import dns.message
+import dns.name
+import dns.query
+import dns.rcode
+import dns.rrset
+from cryptography import x509
+from dns.rdatatype import RdataType
+from dns.rdtypes.dnskeybase import Flag
+
+from rdmp.checkup import Finding
+from rdmp.tls import DAY
+
+SOURCE = "127.53.0.1"
+"""From this address alone dnsdist believes the PROXY protocol. As a client it is inside."""
+SECONDS = 3.0
+"""For one question; dnsdist itself waits two for a server."""
+WARNING_DAYS = 30
+_PROXY = b"\r\n\r\n\0\r\nQUIT\n\x21"  # signature, version 2, PROXY (haproxy.org, proxy-protocol.txt, 2.2)
+_TCP = {4: 0x11, 6: 0x21}
+_KEYS = "on the name server: odysseyctl names setup; if a key was changed, see docs/names.md"
+
+
+class NoAnswer(Exception):
+    """dnsdist does not answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reply:
+    """An answer, and the version of TLS and the certificate (DER) under which it came."""
+
+    message: dns.message.Message
+    protocol: str
+    certificate: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Client:
+    """Of dnsdist at this address of the loopback interface. Methods block, and raise NoAnswer."""
+
+    server: tuple[str, int]
+
+    def ask(self, client: str, name: str, kind: str) -> Reply:
+        """What the client with this address is told."""
+        nsid = dns.edns.GenericOption(dns.edns.OptionType.NSID, b"")
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # it is on this machine, and is examined
+        try:
+            question = dns.message.make_query(name, kind, want_dnssec=True, options=[nsid])
+            with context.wrap_socket(socket.create_connection(self.server, SECONDS, (SOURCE, 0))) as tls:
+                tls.sendall(_proxy_header(client) + question.to_wire(prepend_length=True))
+                tls.setblocking(False)
+                answer, _ = dns.query.receive_tcp(tls, time.time() + SECONDS)
+                return Reply(answer, tls.version() or "", tls.getpeercert(binary_form=True) or b"")
+        except (OSError, EOFError, dns.exception.DNSException) as error:
+            where = f"{self.server[0]} port {self.server[1]}"
+            raise NoAnswer(f"dnsdist ({where}) gives no answer to {name} {kind}: {error}") from error
+
+    def explain(self, client: str, name: str, kind: str, zone: str | None) -> Mapping[str, Any]:
+        """The answer as the schema ``names-answers`` has it for ``ask``; `zone` is ours around the name, if any."""
+        reply = self.ask(client, name, kind)
+        message = reply.message
+        views = (one.to_wire() or b"" for one in message.options if one.otype == dns.edns.OptionType.NSID)
+        sets = [one for one in message.answer if one.rdtype != RdataType.RRSIG]
+        chain = [of_tls(reply, time.time())]
+        if zone is not None and message.rcode() in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
+            chain += self._chain(client, zone, message)
+        return {
+            "rcode": dns.rcode.to_text(message.rcode()), "values": sorted(str(it) for one in sets for it in one),
+            "view": next(views, b"").decode(errors="replace") if zone is not None else "",
+            "chain": [one.to_json() for one in chain],
+        }  # fmt: skip
+
+    def _chain(self, client: str, zone: str, answer: dns.message.Message) -> Iterator[Finding]:
+        told = self.ask(client, zone, "DNSKEY").message
+        keys = next((one for one in told.answer if one.rdtype == RdataType.DNSKEY), None)
+        if keys is None:
+            yield Finding("fault", "key", f"{zone} has no key: it is not signed", _KEYS)
+            return
+        parent = None
+        with contextlib.suppress(NoAnswer):  # the world may be away
+            parent = self.ask(SOURCE, zone, "DS").message
+        yield replace(of_anchor(keys, parent), subject=f"{zone} {sorted(map(dns.dnssec.key_id, keys))}")
+        yield of_signatures("key", told, keys)
+        yield of_signatures("answer", answer, keys)
+
+
+def _proxy_header(client: str) -> bytes:
+    address = ip_address(client)
+    addresses = address.packed * 2 + struct.pack("!HH", 49152, 853)
+    return _PROXY + struct.pack("!BH", _TCP[address.version], len(addresses)) + addresses
+
+
+def of_tls(reply: Reply, now: float) -> Finding:
+    """Judge the certificate of DNS over TLS (RFC 7858); `now` in seconds since 1970."""
+    certificate = x509.load_der_x509_certificate(reply.certificate)
+    alternatives = (one.value for one in certificate.extensions if isinstance(one.value, x509.SubjectAlternativeName))
+    names = ", ".join(name for one in alternatives for name in one.get_values_for_type(x509.DNSName)) or "no name"
+    end = certificate.not_valid_after_utc
+    text = f"{reply.protocol}, with a certificate for {names} that ends on {end:%Y-%m-%d}"
+    if (days := (end.timestamp() - now) / DAY) > WARNING_DAYS:
+        return Finding("ok", "TLS", text)
+    return Finding("warning" if days > 0 else "fault", "TLS", text, "replace the certificate (docs/names.md)")
+
+
+def of_anchor(keys: dns.rrset.RRset, parent: dns.message.Message | None) -> Finding:
+    """Whether a DS record of the parent zone leads to one of the keys (RFC 4035, 5.2).
+
+    What is above the parent is left to the resolvers that are asked for it.
+    """
+    entries = [key for key in keys if key.flags & Flag.SEP] or list(keys)
+    ours = "; ".join(f"{keys.name} IN DS {dns.dnssec.make_ds(keys.name, key, 'SHA256')}" for key in entries)
+    published = [it for one in (parent.answer if parent else ()) if one.rdtype == RdataType.DS for it in one]
+    if not published:
+        return Finding("ok", "anchor", f"no DS record of a parent is known, so clients need the trust anchor {ours}")
+    for record in published:
+        with contextlib.suppress(dns.exception.DNSException):  # a digest that nobody knows
+            if any(dns.dnssec.make_ds(keys.name, key, record.digest_type, validating=True) == record for key in keys):
+                return Finding("ok", "anchor", f"the parent zone has {keys.name} IN DS {record}")
+    text = f"no DS record of the parent leads to a key of {keys.name}: whoever validates refuses all answers"
+    return Finding("fault", "anchor", text, f"give the parent {ours}")
+
+
+def of_signatures(check: str, message: dns.message.Message, keys: dns.rrset.RRset) -> Finding:
+    """Validate each record set of the zone in an answer, or in a denial (RFC 4035, 5.3)."""
+    section = [one for one in message.answer or message.authority if one.name.is_subdomain(keys.name)]
+    signatures = {(one.name, one.covers): one for one in section if one.rdtype == RdataType.RRSIG}
+    sets = [one for one in section if one.rdtype != RdataType.RRSIG]
+    question = message.question[0]
+    what = f"{'' if message.answer else 'the denial of '}{question.name} {question.rdtype.name}"
+    if not sets or any((one.name, one.rdtype) not in signatures for one in sets):
+        return Finding("fault", check, f"{what} is not signed", _KEYS)
+    try:
+        for one in sets:
+            dns.dnssec.validate(one, signatures[one.name, one.rdtype], {keys.name: keys})
+    except dns.exception.DNSException as error:
+        return Finding("fault", check, f"{what} is not valid: {error}", _KEYS)
+    first = signatures[sets[0].name, sets[0].rdtype][0]
+    until = time.strftime("%Y-%m-%d", time.gmtime(first.expiration))
+    return Finding("ok", check, f"{what} is signed by key {first.key_tag}, good until {until}")

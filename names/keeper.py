@@ -1,0 +1,132 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The one place that writes to the server of a view: what stages change, and what it finds wrong there."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Collection, Iterable, Mapping
+
+from names.powerdns import PowerDns, PowerDnsError, Unacceptable
+from names.zones import ZONES, Changes, Json, Key, Problem, Zone, by_zone, is_frame, keys_in, mends, zone_problems
+from rdmp.texts import named, plural
+
+_log = logging.getLogger(__name__)
+BATCH = 5000
+"""Record sets in one request: as many as a transaction brings."""
+TOLD = 20
+"""Record sets that an event names."""
+Publish = Callable[[str, Json], None]
+
+
+class Keeper:
+    """Works in rounds. Each begins with a look at whose the zones are, so that it never writes into those of others."""
+
+    def __init__(self, server: PowerDns, documents: Mapping[str, Json], publish: Publish) -> None:
+        """`documents` is what is decided, and goes on changing. Must be called in the event loop."""
+        self.server = server
+        self._documents = documents
+        self._publish = publish
+        self._loop = asyncio.get_running_loop()
+        self._changed: set[Key] = set()
+        self._news = asyncio.Event()
+        self._next_round = asyncio.Event()
+        self._away: Problem | None = None
+        self._of_zones: list[Problem] = []
+        self._refused: dict[Key, str] = {}
+        self._foreign: dict[str, set[Key]] = {}
+        self._verified: object = None  # the zones, wanted and found, as they were when all was last read
+        self._due = 0.0
+
+    def problems(self) -> list[Problem]:
+        """What keeps this view from being as it should."""
+        if self._away is not None or not self._refused:
+            return [self._away] if self._away is not None else self._of_zones
+        why = self._refused[min(self._refused)]
+        text = f"PowerDNS of the view {self.server.view} refuses {named(sorted(map(str, self._refused)))}: {why}"
+        return [*self._of_zones, Problem(text, "remove the record that is in the way; odysseyctl names ls shows it")]
+
+    async def follow(self, keys: Iterable[str], seconds: float) -> list[str]:
+        """Write the documents with these keys, and wait for that at most `seconds`; returns what is wrong."""
+        own = keys_in(self.server.view, keys)
+        if not own and ZONES not in keys:
+            return []
+        self._changed |= own
+        self._news.set()
+        if self._away is None:
+            try:
+                await asyncio.wait_for(self._next_round.wait(), seconds)
+            except TimeoutError:  # until its round ends, nobody waits for it again
+                text = f"PowerDNS of the view {self.server.view} takes longer than {seconds:g} s"
+                self._away = Problem(text, f"on the name server: systemctl status pdns@odyssey-{self.server.view}")
+        return [problem.text for problem in self.problems()]
+
+    async def keep(self, look_seconds: float, verify_seconds: float) -> None:
+        """Run until cancelled: a round at each change and every `look_seconds`; all is read every `verify_seconds`."""
+        while True:
+            self._news.clear()
+            this_round, self._next_round = self._next_round, asyncio.Event()
+            changed, self._changed = self._changed, set()
+            before = self.problems()
+            try:
+                # A request that was given up may still be carried out, and after a newer one.
+                await self._round(changed, verify_seconds if self._away is None else look_seconds)
+                self._away = None
+            except PowerDnsError as error:
+                self._away, self._verified = error.problem, None
+            for problem in set(self.problems()).difference(before):
+                _log.warning("%s; %s", problem.text, problem.remedy)
+            this_round.set()
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._news.wait(), look_seconds)
+
+    async def _round(self, changed: Collection[Key], verify_seconds: float) -> None:
+        server = self.server
+        zones = await server.zones()
+        if (told := self._documents.get(ZONES)) is None:  # without a journal it knows nothing yet, so it leaves all
+            return
+        self._of_zones = list(zone_problems(server.view, told[server.view], zones, server.account))
+        ours = {name: zone for name, zone in zones.items() if zone.account == server.account}
+        for name, changes in by_zone(server.view, changed, self._documents).items():
+            if name in ours:
+                await self._write(ours[name], changes)
+        if self._verified != (told, ours) or self._loop.time() >= self._due:
+            await self._verify(ours)
+            self._verified, self._due = (told, ours), self._loop.time() + verify_seconds
+
+    async def _verify(self, ours: Mapping[str, Zone]) -> None:
+        """Read all, and set right what is ours: also in a zone that the inventory names no more."""
+        view, tried = self.server.view, set[Key]()
+        for name, zone in ours.items():
+            found = await self.server.read(zone)
+            wanted = by_zone(view, keys_in(view, self._documents), self._documents).get(name, {})
+            changes = mends(wanted, found)
+            tried |= changes.keys()
+            await self._write(zone, changes)
+            self._tell("names.mended", name, changes.keys() - self._refused.keys() - self._changed, "set right")
+            foreign = {key for key, one in found.items() if not (one.ours or key in wanted or is_frame(key, name))}
+            self._tell("names.foreign", name, foreign - self._foreign.get(name, set()), "of others, left as they are")
+            self._foreign[name] = foreign
+        self._refused = {key: why for key, why in self._refused.items() if key in tried}
+
+    async def _write(self, zone: Zone, changes: Changes) -> None:
+        """One set that is refused, say for a foreign CNAME of its name, must not keep the others out: it is halved."""
+        keys = list(changes)
+        if 0 < len(keys) <= BATCH:
+            try:
+                await self.server.write(zone, changes)
+            except Unacceptable as error:
+                if len(keys) == 1:
+                    self._refused[keys[0]] = error.reason
+            else:
+                self._refused = {key: why for key, why in self._refused.items() if key not in changes}
+                return
+        for half in (keys[: len(keys) // 2], keys[len(keys) // 2 :]) if len(keys) > 1 else ():
+            await self._write(zone, {key: changes[key] for key in half})
+
+    def _tell(self, topic: str, zone: str, keys: Collection[Key], what: str) -> None:
+        if keys:
+            view, sets = self.server.view, sorted(map(str, keys))
+            _log.info("%s, view %s: %s %s: %s", zone, view, plural(len(sets), "record set"), what, named(sets))
+            self._publish(topic, {"view": view, "zone": zone, "count": len(sets), "sets": sets[:TOLD]})

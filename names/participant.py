@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The record sets in transactions: journalled in prepare, where nobody sees them, and written in their stage."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import asdict
+from typing import Any
+
+import schemas
+from names.client import Client, NoAnswer
+from names.keeper import Keeper, Publish
+from names.powerdns import PowerDns, PowerDnsError
+from names.zones import ZONES, Json, is_frame, zone_of
+from rdmp.participant import Effect, Participant, Refused, Transaction, fold
+from rdmp.rpc import RpcError, check_call
+
+_Changes = dict[str, Json | None]
+
+
+class NamesParticipant(Participant):
+    """Its vote does not depend on PowerDNS, and a stage waits for that at most `stage_seconds`."""
+
+    def __init__(self, servers: Sequence[PowerDns], client: Client, publish: Publish, stage_seconds: float) -> None:
+        self._documents: dict[str, Json] = {}
+        self.keepers = [Keeper(server, self._documents, publish) for server in servers]
+        self.restored = asyncio.Event()
+        self._client = client
+        self._stage_seconds = stage_seconds
+        self._open: dict[str, tuple[int, _Changes]] = {}
+        self._marks: dict[str, str] = {}
+        self._digest: str | None = None
+        self._revision = 0
+
+    async def restore(self, state: Mapping[str, Json], in_doubt: Sequence[Transaction]) -> None:
+        self._fold(state)
+        for tx in sorted(in_doubt, key=lambda one: one.seq):
+            self._open[tx.id] = tx.seq, _changes(tx)
+            if tx.stage is not None:  # it may be in DNS already
+                self._fold(_changes(tx))
+        self.restored.set()
+
+    async def prepare(self, tx: Transaction) -> Effect:
+        if faults := schemas.validate("names-operation", tx.operation):
+            raise Refused(f"the operation is not valid: {faults[0].message}")
+        self._open[tx.id] = tx.seq, _changes(tx)
+        return Effect()
+
+    async def commit(self, tx: Transaction, stage: str) -> Effect:
+        _, changes = self._open.get(tx.id) or (tx.seq, _changes(tx))
+        # Nothing is locked for names, so one that waits for a host may come to its stage after a newer one.
+        for seq, older in self._open.values():
+            for key in changes.keys() & older.keys() if seq < tx.seq else ():
+                del older[key]
+        self._fold(changes)
+        self._revision = max(self._revision, tx.seq)
+        told = await asyncio.gather(*(keeper.follow(set(changes), self._stage_seconds) for keeper in self.keepers))
+        self._open.pop(tx.id, None)
+        wrong = dict.fromkeys(text for texts in told for text in texts)
+        return Effect(state=changes, degraded=f"names follow: {'; '.join(wrong)}" if wrong else None)
+
+    async def abort(self, tx: Transaction) -> Effect:
+        self._open.pop(tx.id, None)
+        return Effect()
+
+    def _fold(self, changes: Mapping[str, Json | None]) -> None:
+        fold(self._documents, changes)
+        for key, document in changes.items():
+            self._marks.pop(key, None)
+            if document is not None:
+                self._marks[key] = schemas.mark(document)
+        self._digest = None
+
+    async def status(self, tx_id: str) -> Json:
+        return {"sets": sorted(self._open[tx_id][1])} if tx_id in self._open else {}
+
+    async def observe(self) -> Json:
+        return {"revision": self._revision, **self._standing()}
+
+    async def call(self, method: str, params: Json, progress: Callable[[Json], Awaitable[None]]) -> Json:
+        check_call("names-methods", method, params)
+        match method:
+            case "standing":
+                return self._standing()
+            case "marks":
+                return {"marks": dict(self._marks), "open": sorted(self._open)}
+            case "read":
+                views = await asyncio.gather(*(self._read(keeper) for keeper in self.keepers))
+                return {"views": {keeper.server.view: one for keeper, one in zip(self.keepers, views, strict=True)}}
+        zone = zone_of(params["name"], self._documents.get(ZONES, {}).get("inside", ()))
+        try:
+            return await asyncio.to_thread(self._client.explain, params["client"], params["name"], params["type"], zone)
+        except NoAnswer as error:
+            raise RpcError("failed", str(error)) from error
+
+    def _standing(self) -> Json:
+        self._digest = self._digest or schemas.digest(self._marks)
+        problems = {one: keeper.server.view for keeper in reversed(self.keepers) for one in keeper.problems()}
+        return {"digest": self._digest, "problems": [{"view": view, **asdict(one)} for one, view in problems.items()]}
+
+    async def _read(self, keeper: Keeper) -> Json:
+        """What the cluster's zones of a view hold now, whatever was decided."""
+        server = keeper.server
+        sets: dict[str, Any] = {}
+        try:
+            zones = {name: one for name, one in (await server.zones()).items() if one.account == server.account}
+            for name, zone in zones.items():
+                found = await server.read(zone)
+                sets |= {str(key): asdict(one) for key, one in found.items() if not is_frame(key, name)}
+        except PowerDnsError as error:
+            return {"problems": [asdict(error.problem)]}
+        return {"sets": sets, "problems": [asdict(one) for one in keeper.problems()]}
+
+
+def _changes(tx: Transaction) -> _Changes:
+    (stage,) = tx.operation["stages"].values()
+    return dict(stage["changes"])

@@ -1,0 +1,104 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What zones hold beside what they should hold. Values in, values out.
+
+The documents are those of the schema ``names-operation``: ``zones``, and one record set under each ``VIEW NAME TYPE``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+VIEWS = ("inside", "outside")
+ZONES = "zones"
+SETUP = "on the name server: odysseyctl names setup"
+Json = Mapping[str, Any]
+
+
+class Key(NamedTuple):
+    """Of a record set in one view; the name has its final dot."""
+
+    name: str
+    type: str
+
+    def __str__(self) -> str:
+        return f"{self.name} {self.type}"
+
+
+@dataclass(frozen=True, slots=True)
+class RecordSet:
+    """`values` are sorted, `ttl` is in seconds. One that is `ours` carries the cluster's account in a comment."""
+
+    values: tuple[str, ...]
+    ttl: int
+    ours: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Zone:
+    """A zone as a server lists it."""
+
+    id: str
+    account: str
+    signed: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """What keeps a view from being as it should, and what to do."""
+
+    text: str
+    remedy: str
+
+
+Changes = Mapping[Key, RecordSet | None]
+"""None deletes."""
+
+
+def keys_in(view: str, documents: Iterable[str]) -> set[Key]:
+    """The record sets of one view among these keys of documents."""
+    return {Key(*key.split(" ")[1:]) for key in documents if key.startswith(f"{view} ")}
+
+
+def by_zone(view: str, keys: Iterable[Key], documents: Mapping[str, Json]) -> dict[str, dict[Key, RecordSet | None]]:
+    """What these sets should be, by the innermost zone around each, in the order of the zones: reverse ones last."""
+    told = documents[ZONES]
+    found: dict[str, dict[Key, RecordSet | None]] = {zone: {} for zone in told[view]}
+    for key in keys:
+        if (zone := zone_of(key.name, found)) is not None:
+            document = documents.get(f"{view} {key}")
+            found[zone][key] = RecordSet(tuple(sorted(document["values"])), told["ttl"]) if document else None
+    return found
+
+
+def zone_of(name: str, zones: Iterable[str]) -> str | None:
+    """The innermost of `zones` in which a name lies."""
+    return max((zone for zone in zones if f".{name}".endswith(f".{zone}")), key=len, default=None)
+
+
+def mends(wanted: Changes, found: Mapping[Key, RecordSet]) -> dict[Key, RecordSet | None]:
+    """What makes a zone right. Of what is not wanted only our own goes."""
+    stale = (key for key, one in found.items() if one.ours and key not in wanted)
+    return {**dict.fromkeys(stale), **{key: one for key, one in wanted.items() if found.get(key) != one}}
+
+
+def is_frame(key: Key, zone: str) -> bool:
+    """Whether a set belongs to the zone itself, as `names setup` made it: neither ours nor foreign."""
+    own_server = key.name == f"ns.{zone}" and key.type in ("A", "AAAA")
+    return own_server or (key.name == zone and key.type in ("SOA", "NS"))
+
+
+def zone_problems(view: str, wanted: Collection[str], zones: Mapping[str, Zone], account: str) -> Iterator[Problem]:
+    """Zones that are missing, somebody else's, or not signed."""
+    for name in wanted:
+        zone, option = zones.get(name), "--reverse" if name.endswith(".arpa.") else "--zone"
+        where = f"{name.rstrip('.')} in the view {view}"
+        if zone is None:
+            yield Problem(f"there is no zone {where}", f"{SETUP} {option} {name.rstrip('.')}")
+        elif zone.account != account:
+            text = f"the zone {where} is refused: its account is {zone.account or 'nobody'!r}, not {account!r}"
+            hand_over = f"pdnsutil --config-name=odyssey-{view} set-account {name.rstrip('.')} {account}"
+            yield Problem(text, f"name another zone in the inventory; or, if it is to be this cluster's: {hand_over}")
+        elif not zone.signed:
+            yield Problem(f"the zone {where} is not signed", SETUP)

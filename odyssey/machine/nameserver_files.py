@@ -1,0 +1,184 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The configuration of a name server: one PowerDNS for each view, behind dnsdist. Values in, texts out.
+
+PowerDNS 4.7 has no views, and neither TLS nor a way to the world's names; dnsdist gives all three.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address
+from pathlib import Path
+
+from odyssey.model.inventory import Prefix
+from odyssey.model.records import HERE, INSIDE, OUTSIDE
+
+Address = IPv4Address | IPv6Address
+DNS_PORT, TLS_PORT = 53, 853
+BACKEND_PORTS: Mapping[str, int] = {INSIDE: 651, OUTSIDE: 652}
+API_PORTS: Mapping[str, int] = {INSIDE: 653, OUTSIDE: 654}
+CHECK_PORT = 655
+"""On the loopback interface. Below 1024 no user can take the place of a server that is down, and learn its key; below
+665 no client of NFS takes one by chance."""
+NEGATIVE_TTL = 5
+"""Seconds for which a resolver may remember that a name did not exist (RFC 2308, 4)."""
+OUTSIDE_RATE = 100
+"""Questions a second by UDP from one /24 or /56 outside; more are sent to TCP, which no forged sender can use."""
+_HEAD = "Made by `odysseyctl names setup`, which keeps it once it was changed. Then: systemctl restart"
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """What a name server is told. Zones have no final dot; the first of `addresses` is that of `host`."""
+
+    zone: str
+    reverse: tuple[str, ...]
+    addresses: tuple[Address, ...]
+    inside: tuple[Prefix, ...]
+    forward: tuple[Address, ...]
+
+    @property
+    def host(self) -> str:
+        """The server's own name."""
+        return f"ns.{self.zone}"
+
+    def zones(self, view: str) -> tuple[str, ...]:
+        """The zones of a view."""
+        return (self.zone, *self.reverse) if view == INSIDE else (self.zone,)
+
+
+@dataclass(frozen=True, slots=True)
+class Places:
+    """Where everything is: below `root` as Debian's units `pdns@` and `dnsdist@` have it, and at `loopback`."""
+
+    root: Path = Path("/")
+    loopback: str = "127.0.0.1"
+
+    def pdns_conf(self, view: str) -> Path:
+        return self.root / f"etc/powerdns/pdns-odyssey-{view}.conf"
+
+    def pdns_options(self, view: str) -> tuple[str, ...]:
+        """By which the programs of PowerDNS find that file."""
+        return f"--config-dir={self.pdns_conf(view).parent}", f"--config-name=odyssey-{view}"
+
+    def database(self, view: str) -> Path:
+        return self.root / f"var/lib/odyssey-powerdns/{view}.sqlite3"
+
+    @property
+    def pdns_key(self) -> Path:
+        return self.root / "etc/powerdns/odyssey.d/api-key.conf"
+
+    @property
+    def api_key(self) -> Path:
+        return self.root / "etc/odyssey/names/api-key"
+
+    @property
+    def dnsdist_conf(self) -> Path:
+        return self.root / "etc/dnsdist/dnsdist-odyssey.conf"
+
+    @property
+    def certificate(self) -> Path:
+        return self.root / "etc/dnsdist/odyssey/cert.pem"
+
+    @property
+    def private_key(self) -> Path:
+        return self.certificate.with_name("key.pem")
+
+    @property
+    def record(self) -> Path:
+        return self.api_key.with_name("setup.json")
+
+    @property
+    def anchors(self) -> Path:
+        return self.api_key.with_name("anchors.conf")
+
+
+def pdns_conf(site: Site, places: Places, view: str) -> str:
+    """Of the server of one view."""
+    return f"""\
+# {_HEAD} pdns@odyssey-{view}
+launch=gsqlite3
+gsqlite3-database={places.database(view)}
+gsqlite3-dnssec=yes
+# a power cut may take the last changes, which odyssey-names makes again, and does not damage the file
+gsqlite3-pragma-synchronous=1
+default-soa-content={site.host} hostmaster.{site.zone} 1 3600 600 604800 {NEGATIVE_TTL}
+
+# only dnsdist asks, so every client looks like this machine
+local-address={places.loopback}:{BACKEND_PORTS[view]}
+disable-axfr=yes
+server-id={view}
+version-string=anonymous
+security-poll-suffix=
+
+api=yes
+webserver-address={places.loopback}
+webserver-port={API_PORTS[view]}
+webserver-allow-from=127.0.0.0/8
+webserver-max-bodysize=16
+webserver-loglevel=none
+include-dir={places.pdns_key.parent}
+
+# a change is answered at once
+cache-ttl=0
+query-cache-ttl=0
+negquery-cache-ttl=0
+zone-cache-refresh-interval=0
+# each name that a stranger makes up has signatures of its own
+max-signature-cache-entries=100000
+"""
+
+
+def dnsdist_conf(site: Site, places: Places) -> str:
+    """Lua; all that is put in has been parsed as an address or a domain name."""
+    tls = f"'{places.certificate}', '{places.private_key}', {{provider='openssl', minTLSVersion='tls1.2'}}"
+    secure = [*(_at(one, TLS_PORT) for one in site.addresses), f"{places.loopback}:{CHECK_PORT}"]
+    plain = [f"{'add' if n else 'set'}Local('{_at(one, DNS_PORT)}')" for n, one in enumerate(site.addresses)]
+    listening = plain + [f"addTLSLocal('{one}', {tls})" for one in secure]
+    servers = [
+        f"newServer{{address='{places.loopback}:{port}', pool='{view}', checkName='{site.zone}.', checkType='SOA'}}"
+        for view, port in BACKEND_PORTS.items()
+    ] + [f"newServer{{address='{_at(one, DNS_PORT)}', pool='world', checkName='localhost.'}}" for one in site.forward]
+    world = "PoolAction('world')" if site.forward else "refuse"
+    apexes = ", ".join(f"QNameRule('{zone}')" for zone in site.zones(INSIDE))
+    newline = "\n"
+    return f"""\
+-- {_HEAD} dnsdist@odyssey
+setSecurityPollSuffix('')
+setACL({{'0.0.0.0/0', '::/0'}})
+{newline.join(listening)}
+-- `odysseyctl names check` asks in the name of any client
+setProxyProtocolACL({{'{HERE}/32'}})
+
+{newline.join(servers)}
+setServFailWhenNoServer(true)
+
+local inside = makeRule({{{_texts((*site.inside, f"{HERE}/32"))}}})
+local refuse = RCodeAction(DNSRCode.REFUSED)
+addAction(OrRule({{NotRule(OpcodeRule(DNSOpcode.Query)), QTypeRule(DNSQType.AXFR), QTypeRule(DNSQType.IXFR)}}), refuse)
+
+-- the DS record of a zone is its parent's (RFC 4035, 3.1.4.1)
+addAction(AndRule({{inside, RDRule(), QTypeRule(DNSQType.DS), OrRule({{{apexes}}})}}), {world})
+addAction(AndRule({{inside, makeRule({{{_texts(site.zones(INSIDE))}}})}}), PoolAction('{INSIDE}'))
+addAction(inside, {world})
+
+addAction(AndRule({{TCPRule(false), MaxQPSIPRule({OUTSIDE_RATE}, 24, 56)}}), TCAction())
+addAction(makeRule('{site.zone}'), PoolAction('{OUTSIDE}'))
+addAction(AllRule(), refuse)
+"""
+
+
+def anchors_conf(records: Iterable[str]) -> str:
+    """DS records as trust anchors, for `delv -a` and for BIND."""
+    parts = (record.split() for record in records)
+    lines = [f'  "{name}" static-ds {" ".join(key)} "{digest}";\n' for name, _, _, *key, digest in parts]
+    return "".join(["trust-anchors {\n", *lines, "};\n"])
+
+
+def _at(address: Address, port: int) -> str:
+    return f"{address}:{port}" if address.version == 4 else f"[{address}]:{port}"
+
+
+def _texts(items: Iterable[object]) -> str:
+    return ", ".join(f"'{item}'" for item in items)

@@ -1,0 +1,176 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What DNS has beside what it should have, and what clients are told of it. Values in, values out."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import ip_address
+from typing import Any
+
+from odyssey.model.inventory import Zones
+from odyssey.model.snapshot import Snapshot
+from rdmp.checkup import Finding
+from rdmp.texts import named, plural, similar
+
+INSIDE, OUTSIDE = "inside", "outside"
+WRONG = ("missing", "differs", "stale")
+MOST_CLIENTS = 32
+"""Borders and networks in whose name a check of everything asks."""
+HERE = "127.53.0.1"
+"""A client that is always inside: odyssey-names itself."""
+Json = Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One record set: `wanted` and `found` are its values, None where there is none or nobody knows.
+
+    `state` is ok, missing, differs, stale (ours, and wanted no more), foreign (somebody else's; it stays), changing (a
+    transaction is at it) or unknown (its server could not be read).
+    """
+
+    view: str
+    name: str
+    type: str
+    state: str
+    wanted: Sequence[str] | None
+    found: Sequence[str] | None
+
+
+@dataclass(frozen=True, slots=True)
+class Asker:
+    """A client: what people call it, an address of it, and the view that it ought to get (empty: either)."""
+
+    name: str
+    address: str
+    view: str = ""
+    prefix: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Question:
+    """What a client asks; the name has its final dot."""
+
+    asker: Asker
+    name: str
+    type: str
+
+
+def rows_of(wanted: Mapping[str, Json], views: Mapping[str, Json], ttl: int, changing: Collection[str]) -> list[Row]:
+    """Join the documents of odyssey-names with its answer to ``read``; what belongs to one name stands together."""
+    found = {f"{view} {key}": one for view, told in views.items() for key, one in told.get("sets", {}).items()}
+    rows = []
+    for key in found.keys() | {key for key in wanted if " " in key}:
+        view, name, kind = key.split(" ")
+        should, has = wanted.get(key, {}).get("values"), found.get(key)
+        state = _state(should, has, ttl) if "sets" in views.get(view, {}) else "unknown"
+        state = "changing" if state in WRONG and key in changing else state
+        rows.append(Row(view, name, kind, state, should, has["values"] if has and has["values"] else None))
+    return sorted(rows, key=lambda row: (row.name.endswith(".arpa."), _order(row.name), row.type, row.view))
+
+
+def _state(wanted: Sequence[str] | None, found: Json | None, ttl: int) -> str:
+    if wanted is None:
+        return "stale" if found and found["ours"] else "foreign"
+    if found is None or not found["values"]:
+        return "missing"
+    return "ok" if (list(found["values"]), found["ttl"]) == (list(wanted), ttl) else "differs"
+
+
+def _order(name: str) -> list[tuple[str, int, str]]:
+    """From the zone downwards, and 9 before 10."""
+    return [(label.rstrip("0123456789"), len(label), label) for label in reversed(name.split("."))]
+
+
+def of_view(view: str, rows: Sequence[Row]) -> Iterator[Finding]:
+    """How the record sets of a view stand."""
+    own = [row for row in rows if row.view == view]
+    counts = Counter(row.state for row in own)
+    if wrong := [f"{row.name} {row.type} ({row.state})" for row in own if row.state in WRONG]:
+        remedy = "odyssey-names sets that right within half a minute, unless something else is wrong"
+        yield Finding("fault", "records", f"the view {view} is not as decided: {named(wrong)}", remedy)
+    elif not counts["unknown"]:
+        yield Finding("ok", "records", f"the view {view} has {plural(counts['ok'], 'record set')} as decided")
+    if foreign := [f"{row.name} {row.type}" for row in own if row.state == "foreign"]:
+        yield Finding("ok", "foreign", f"the view {view} has records of others, which stay: {named(foreign)}")
+
+
+def askers_of(state: Snapshot) -> dict[str, Asker]:
+    """A client behind each border, and one in each network, by name."""
+    assert state.inventory is not None
+    borders = state.inventory.fabric.borders.values()
+    networks = (network for platform in state.platforms.values() for network in platform.networks.values())
+    return {
+        **{one.name: Asker(one.name, str(one.peer), OUTSIDE, str(one.prefix)) for one in borders},
+        **{one.key: Asker(one.key, str(one.subnet[2]), INSIDE, str(one.subnet)) for one in networks},
+    }
+
+
+def usual_askers(state: Snapshot) -> list[Asker]:
+    """Those who are likely to ask: borders, and the networks that have a resolver."""
+    found = askers_of(state).items()
+    likely = [one for key, one in found if (network := state.network(key)) is None or network.reaches]
+    return [Asker(INSIDE, HERE, INSIDE), *likely[:MOST_CLIENTS]]
+
+
+def asker_of(state: Snapshot, text: str) -> Asker:
+    """Raises ValueError."""
+    known = askers_of(state)
+    try:
+        return known.get(text) or Asker(text, str(ip_address(text)))
+    except ValueError:
+        raise ValueError(f"{text} is no border, no network and no address{similar(text, known)}") from None
+
+
+def questions_of(asker: Asker, text: str, kind: str | None, zones: Zones, rows: Sequence[Row]) -> list[Question]:
+    """What somebody means by `text`: a name in the zone, a whole one, or an address."""
+    name = text.lower()
+    try:
+        name, kind = f"{ip_address(name).reverse_pointer}.", kind or "PTR"
+    except ValueError:
+        whole = name.endswith(".") or f".{name}.".endswith((f".{zones.forward}", ".arpa."))
+        name = f"{name.removesuffix('.')}." if whole else f"{name}.{zones.forward}"
+    known = (row.type for row in rows if row.name == name and row.type in ("A", "AAAA", "SRV", "PTR"))
+    kinds = [kind] if kind else list(dict.fromkeys(known)) or ["SRV" if name[0] == "_" else "A"]
+    return [Question(asker, name, one) for one in kinds]
+
+
+def answered(question: Question, told: Json, rows: Sequence[Row]) -> Json:
+    """An answer beside what the view that gave it should have."""
+    key = told["view"], question.name, question.type
+    wanted = next((row.wanted for row in rows if (row.view, row.name, row.type) == key), None)
+    return {
+        "name": question.name, "type": question.type, "client": question.asker.name, "address": question.asker.address,
+        "view": told["view"], "rcode": told["rcode"], "values": told["values"], "wanted": wanted,
+    }  # fmt: skip
+
+
+def of_keys(chain: Sequence[Finding]) -> Iterator[Finding]:
+    """Whether the views of a zone have different keys: each is valid by itself, and a client has one trust anchor."""
+    told = Counter(subject.partition(" ")[0] for subject in {one.subject for one in chain if one.check == "anchor"})
+    for zone in (zone for zone, count in told.items() if count > 1):
+        yield Finding("fault", "key", f"the views of {zone} have different keys", "give both the same (docs/names.md)")
+
+
+def of_answer(question: Question, told: Json, zones: Zones) -> Iterator[Finding]:
+    """Whether a client was answered, and by the view that it ought to get."""
+    asker, name = question.asker, question.name
+    who = f"{asker.name} ({asker.address})" if asker.prefix else "a client inside" if asker.view else asker.address
+    ours = any(f".{name}".endswith(f".{zone}") for zone in (zones.forward, *zones.reverse))
+    setup = "on the name server: odysseyctl names setup"
+    if told["rcode"] == "REFUSED":
+        remedy = f"that is right for a client outside; else, {setup} with --inside, --zone, --reverse or --forward"
+        due = ours and (asker.address == HERE or f".{name}".endswith(f".{zones.forward}"))
+        yield Finding("fault" if due else "warning", "view", f"{who} is refused {name}", remedy)
+    elif told["rcode"] not in ("NOERROR", "NXDOMAIN"):
+        remedy = "on the name server: odysseyctl doctor" if ours else "look at the resolvers that --forward has named"
+        yield Finding("fault", "view", f"{who} is told {told['rcode']} for {name}", remedy)
+    elif ours and told["view"] not in (INSIDE, OUTSIDE):
+        yield Finding("fault", "view", f"dnsdist does not take {name} for one of ours", f"{setup} --zone or --reverse")
+    elif ours and asker.view not in ("", told["view"]):
+        remedy = f"unless that is meant, {setup} with{'' if asker.view == INSIDE else 'out'} {asker.prefix} in --inside"
+        yield Finding("warning", "view", f"{who} gets the view {told['view']}", remedy)
+    elif ours:
+        yield Finding("ok", "view", f"{who} gets the view {told['view']}")

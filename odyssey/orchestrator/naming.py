@@ -1,0 +1,212 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Keeps odyssey-names up to date, and keeps it from holding up anybody.
+
+It takes part in a transaction if it is connected and has not let anybody wait lately. What it misses so is found by
+comparing, and given to it by transactions of its own. Record sets are whole, so their order is all that matters.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import uuid
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import schemas
+from odyssey.config import OrchestratorLimits
+from odyssey.model.alarm import Alarm, Severity
+from odyssey.model.naming import NAMES
+from odyssey.model.state import ADMITTED
+from odyssey.orchestrator.halt import Halt
+from odyssey.orchestrator.resync import BATCH, Changes, Expected, differ, explained
+from odyssey.planning.names import ZONES, record_sets
+from odyssey.planning.steps import UnnameStep
+from odyssey.state.store import StoreError
+from odyssey.state.view import StateView
+from rdmp.hub import Hub
+from rdmp.records import TxProgress, TxRecord
+from rdmp.rpc import RpcError
+
+_log = logging.getLogger(__name__)
+LEFT_OUT_SECONDS = 30.0
+"""How long it stays out of the transactions of others once it was in their way, unless it has caught up before."""
+SYNC_SECONDS = 10.0
+"""How long it has to check what brings it up to date."""
+RESTART = "where it runs: odysseyctl doctor; a new one: odysseyctl host join names --role names (docs/names.md)"
+Json = Mapping[str, Any]
+
+
+class Naming:
+    """odyssey-names as this orchestrator sees it."""
+
+    def __init__(self, hub: Hub, view: StateView, limits: OrchestratorLimits, halt: Halt) -> None:
+        """Must be called in the event loop."""
+        self._hub = hub
+        self._view = view
+        self._limits = limits
+        self._halt = halt
+        self._loop = asyncio.get_running_loop()
+        self._settled = self._loop.time() + limits.start_grace
+        self._unnamed: dict[str, str] = {}  # by node, the call that is about to withdraw it
+        self._expected = Expected(view, lambda state: record_sets(replace(state, unnamed=self.unnamed())))
+        self._one = asyncio.Lock()
+        self._left_out_until = 0.0
+        self._why = ""
+        self._degraded = False  # whether PowerDNS has not taken what it was given last
+        self._problems: Sequence[Json] = ()
+
+    def unnamed(self) -> frozenset[str]:
+        """Admitted nodes to which the name of their network leads no more.
+
+        Nothing of it is stored: where the withdrawal does not follow, the next comparison names them again.
+        """
+        nodes = self._view.state().nodes if self._unnamed else {}
+        self._unnamed = {
+            name: call for name, call in self._unnamed.items() if name in nodes and nodes[name].phase == ADMITTED
+        }
+        return frozenset(self._unnamed)
+
+    def forget(self, call: str) -> None:
+        """A call has ended."""
+        if call in self._unnamed.values():
+            self._unnamed = {name: other for name, other in self._unnamed.items() if other != call}
+            self._expected.outdate()
+
+    def wanted(self) -> Mapping[str, Json]:
+        """All documents that it should hold now."""
+        self._expected.refresh()
+        return self._expected.documents
+
+    def changing(self) -> frozenset[str]:
+        """Keys of those that unfinished transactions change."""
+        return explained(NAMES, self._view.unfinished())
+
+    async def unname(self, step: UnnameStep, call: str, progress: Callable[[Json], None]) -> None:
+        """Take nodes out of the name of their network, and wait until caches forget them, if DNS can be told."""
+        self._unnamed |= dict.fromkeys(step.nodes, call)
+        self._expected.outdate()
+        telling = asyncio.create_task(self._look(), name="unname") if self._takes_part() else None
+        if telling is not None:
+            await asyncio.wait([telling], timeout=self._limits.leader_wait)
+        if telling is None or not telling.done() or not telling.result() or self._degraded:
+            progress({"kind": "message", "text": "DNS could not be told, so nobody waits for caches"})
+            return
+        progress({"kind": "watch", "subjects": {"DNS": "caches forget"}, "remaining": step.ttl})
+        await asyncio.sleep(step.ttl)
+
+    # In the transactions of others
+
+    def _takes_part(self) -> bool:
+        return bool(self._hub.connected(NAMES)) and self._loop.time() >= self._left_out_until
+
+    def in_or_out(self, record: TxRecord) -> TxRecord:
+        """A transaction that begins now, without odyssey-names unless that can be counted on."""
+        if NAMES not in record.participants or (self._takes_part() and len(explained(NAMES, [record])) <= BATCH):
+            return record
+        others = {name: operation for name, operation in record.participants.items() if name != NAMES}
+        used = {stage for operation in others.values() for stage in operation["stages"]}
+        return replace(record, participants=others, stages=tuple(stage for stage in record.stages if stage in used))
+
+    def hear(self, news: TxProgress, record: TxRecord) -> None:
+        """Follow the votes of a transaction: starting nodes may take minutes, and nobody waits so long for this one."""
+        if news.kind == "created" and NAMES in record.participants:
+            self._loop.call_later(self._limits.leader_wait, self._wait_no_longer, record.id)
+        elif news.participant == NAMES and news.kind in ("vote", "unheard") and news.reason != "yes":
+            self._leave_out(news.reason or "it refuses")
+
+    def was_in_the_way(self, record: TxRecord) -> bool:
+        """Whether an aborted transaction would go without it the next time."""
+        return NAMES in record.participants and not self._takes_part()
+
+    def _wait_no_longer(self, tx: str) -> None:
+        entry = self._view.entries.get(tx)
+        if entry is not None and entry.record.state == "preparing" and NAMES in self._hub.awaited(tx):
+            why = f"odyssey-names has not voted within {self._limits.leader_wait:g} s ([limits] leader_wait)"
+            self._leave_out(why)
+            self._hub.abort(tx, why)
+            self._hub.drop(NAMES, why)
+
+    def _leave_out(self, why: str) -> None:
+        if why != self._why:
+            _log.warning("transactions go on without odyssey-names: %s", why)
+        self._why, self._left_out_until = why, self._loop.time() + LEFT_OUT_SECONDS
+
+    # Up to date
+
+    async def run(self) -> None:
+        """Look again and again until cancelled."""
+        while True:
+            before = self._hub.connected(NAMES)
+            if before and not await self._look():
+                await asyncio.sleep(self._limits.settle_interval)
+            await self._pause(before)
+
+    async def _pause(self, before: Mapping[str, float]) -> None:
+        await self._hub.until(lambda: self._hub.connected(NAMES) != before, self._limits.leader_interval)
+
+    async def _look(self) -> bool:
+        """Compare, and give it what it lacks; returns whether nothing failed."""
+        async with self._one:
+            try:
+                said = await self.ask("standing", {}, self._limits.leader_wait)
+                self._problems = said["problems"]
+                self._expected.refresh()
+                if said["digest"] != self._expected.digest and self._expected.documents and not self._halt.why():
+                    await self._catch_up()
+            except (RpcError, StoreError) as error:
+                if self._hub.connected(NAMES):
+                    self._leave_out(str(error))
+            except Exception as error:  # the loop must outlive whatever one round meets
+                _log.exception("looking after odyssey-names failed")
+                self._leave_out(f"a fault of odysseyd, see its log: {error!r}")
+            else:
+                return True
+        return False
+
+    async def ask(self, method: str, params: Json, seconds: float) -> Json:
+        """Its answer, which is as the schema ``names-answers`` says. Raises RpcError."""
+        answer = await self._hub.call(NAMES, method, params, seconds)
+        if faults := schemas.validate(f"names-answers#/properties/{method}", answer):
+            raise RpcError("bad_answer", f"what odyssey-names answers to {method} is not valid: {faults[0].message}")
+        return answer
+
+    async def _catch_up(self) -> None:
+        before = self.changing()
+        said = await self.ask("marks", {}, self._limits.agent_timeout)
+        if set(said["open"]) - {record.id for record in self._view.unfinished()}:
+            return  # it has yet to hear how those ended
+        # From here to the beginning of the transaction nothing else runs, so whatever is newer has a higher number.
+        wanted = self.wanted()
+        difference = differ(said["marks"], self._expected.marks, before | self.changing())
+        # With the zones it begins to remove what it does not hold, so they come when it holds all.
+        keys = sorted(difference.wrong | difference.extra, key=lambda key: key == ZONES)
+        if keys:
+            await self._give({key: wanted.get(key) for key in keys[:BATCH]})
+
+    async def _give(self, changes: Changes) -> None:
+        record = TxRecord(
+            id=f"sync-{NAMES}-{uuid.uuid4().hex[:12]}", seq=0, epoch=self._hub.epoch, revision=0, state="preparing",
+            participants={NAMES: {"prepare": None, "stages": {"admit": {"changes": changes}}}}, stages=("admit",),
+            deadline=SYNC_SECONDS,
+        )  # fmt: skip
+        ended = await self._hub.execute(record)
+        if ended.state != "committed" or not ended.finished:
+            raise RpcError("failed", f"it is not up to date: {ended.reason or 'it does not confirm'}")
+        self._why, self._left_out_until, self._degraded = "", 0.0, bool(ended.degraded)
+
+    def alarms(self) -> Iterator[Alarm]:
+        """What keeps DNS from following. Nodes do not need it, and what it has is still answered."""
+        state = self._view.state()
+        if state.inventory is None or state.inventory.zones is None:
+            return
+        if not self._hub.connected(NAMES):
+            if self._loop.time() >= self._settled:
+                text = "odyssey-names is away; DNS answers as it was left"
+                yield Alarm(Severity.MAJOR, NAMES, text, RESTART, self._hub.left().get(NAMES))
+        elif not self._takes_part():
+            yield Alarm(Severity.MAJOR, NAMES, f"DNS may be behind: {self._why}", RESTART)
+        else:
+            for one in self._problems:
+                yield Alarm(Severity.MAJOR, f"view/{one['view']}", one["text"], one["remedy"])

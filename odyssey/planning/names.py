@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The record sets that DNS has in a state (docs/names.md). Pure.
+
+They are the documents of odyssey-names (schema ``names-operation``): ``zones``, and one for each record set (RFC 2181,
+5) under the key ``VIEW NAME TYPE``. A set is always whole.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import Any
+
+from odyssey.model.inventory import Inventory, Zones
+from odyssey.model.naming import HOSTS, SWITCHES, full_key
+from odyssey.model.platform import Network, Platform
+from odyssey.model.records import INSIDE, OUTSIDE
+from odyssey.model.snapshot import Snapshot
+from odyssey.model.state import ADMITTED, NodeState
+
+ZONES = "zones"
+MOST_ADDRESSES = 1000
+"""Of one family under one name. Both families follow an SRV record, and a message ends at 65,535 bytes."""
+MOST_TARGETS = 100
+"""Nodes that SRV records name one by one: each takes up to 700 bytes of the answer, with its signed addresses."""
+
+Documents = dict[str, Mapping[str, Any]]
+_Address = IPv4Address | IPv6Address
+_Record = tuple[str, str, str, str]
+"""View, name, type and value."""
+
+
+def record_sets(snapshot: Snapshot) -> Documents:
+    """All that odyssey-names holds in a state. O(nodes + hosts + switches)."""
+    if snapshot.inventory is None:
+        return {}
+    zones = snapshot.inventory.zones
+    if zones is None:  # which is not the same as to have been told nothing: what it made has to go
+        return {ZONES: {INSIDE: [], OUTSIDE: []}}
+    networks = [network for platform in snapshot.platforms.values() for network in platform.networks.values()]
+    records = (*_of_machines(snapshot.inventory, zones), *_records(snapshot, zones, networks, snapshot.nodes))
+    views = {INSIDE: [zones.forward, *zones.reverse], OUTSIDE: [zones.forward]}
+    return {**_sets(records), ZONES: {**views, "ttl": zones.ttl}}
+
+
+def touched_sets(changes: Iterable[str], before: Snapshot, after: Snapshot) -> tuple[Documents, Documents]:
+    """Those of `record_sets` that changes of these state documents may alter, before and after.
+
+    An admission does not wait for the names of the whole cluster.
+    """
+    earlier, zones = (state.inventory.zones if state.inventory is not None else None for state in (before, after))
+    if earlier is None and zones is None:
+        return {}, {}
+    if zones is None or any(key.startswith(("inventory", "platform/")) for key in changes):
+        return record_sets(before), record_sets(after)
+    nodes = [key.removeprefix("node/") for key in changes if key.startswith("node/")]
+    keys = {state.nodes[name].key for state in (before, after) for name in nodes if name in state.nodes}
+    networks = [network for key in keys if (network := after.network(key)) is not None]
+    return _sets(_records(before, zones, networks, nodes)), _sets(_records(after, zones, networks, nodes))
+
+
+def named_nodes(snapshot: Snapshot, key: str) -> list[NodeState]:
+    """The nodes to which the name of a network leads."""
+    return [node for node in snapshot.admitted(key) if node.weight and node.name not in snapshot.unnamed]
+
+
+def is_cached(snapshot: Snapshot, network: Network) -> bool:
+    """Whether clients behind a border keep the addresses of its nodes, for as long as the TTL lets them."""
+    named = snapshot.inventory is not None and snapshot.inventory.zones is not None
+    return named and bool(network.exposed_to) and network.service is None
+
+
+def cache_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
+    """Of each network that is so from now on, what that costs."""
+    if after.inventory is None or (zones := after.inventory.zones) is None:
+        return
+    if before.inventory is after.inventory and before.platforms == after.platforms:
+        return
+    for key in sorted(after.networks):
+        old, new = before.network(key), after.network(key)
+        if new is not None and is_cached(after, new) and not (old is not None and is_cached(before, old)):
+            yield (
+                f"{key} is exposed without a service address, so each withdrawal waits {zones.ttl} s (names.ttl) for"
+                ' caches of DNS; with "service" none does'
+            )
+
+
+def _sets(records: Iterable[_Record]) -> Documents:
+    values: dict[str, set[str]] = defaultdict(set)
+    for view, name, kind, value in records:
+        values[f"{view} {name} {kind}"].add(value)
+    return {key: {"values": sorted(found)} for key, found in values.items()}
+
+
+def _records(snapshot: Snapshot, zones: Zones, networks: Iterable[Network], nodes: Iterable[str]) -> Iterator[_Record]:
+    for name in nodes:
+        if (node := snapshot.nodes.get(name)) is not None and node.phase == ADMITTED:
+            yield from _both_ways(f"{name}.{zones.forward}", (node.address, node.address6), zones)
+    for network in networks:
+        yield from _of_network(snapshot, zones, network)
+
+
+def _of_network(snapshot: Snapshot, zones: Zones, network: Network) -> Iterator[_Record]:
+    name = f"{network.name}.{network.platform}.{zones.forward}"
+    addresses: Sequence[_Address | None]
+    targets = [name]
+    if network.service is not None:
+        addresses = network.service.address, network.service.address6
+        yield from _both_ways(name, addresses, zones)
+    elif nodes := named_nodes(snapshot, network.key)[:MOST_ADDRESSES]:
+        addresses = [address for node in nodes for address in (node.address, node.address6)]
+        targets = [f"{node.name}.{zones.forward}" for node in nodes] if len(nodes) <= MOST_TARGETS else targets
+        yield from _forward(INSIDE, name, addresses)
+    else:
+        return
+    if network.exposed_to:
+        yield from _forward(OUTSIDE, name, addresses)
+    for port, exposed in _ports(snapshot.platforms[network.platform], network):
+        service = f"_{port['name']}._{port['protocol']}.{name}"  # RFC 2782
+        yield from ((INSIDE, service, "SRV", f"0 100 {port['port']} {target}") for target in targets)
+        if exposed:  # the names of nodes do not exist there
+            yield OUTSIDE, service, "SRV", f"0 100 {port['port']} {name}"
+
+
+def _ports(platform: Platform, network: Network) -> Iterator[tuple[Mapping[str, Any], bool]]:
+    """The ports of a network to which its own platform gives a name, and whether each is open to a border."""
+    documents = platform.document["networks"]
+    own = documents[network.name]
+    openings = [(one, True) for one in own.get("exposedTo", {}).values()] + [(own.get("peers", {}), False)]
+    for user in platform.users.get(network.key, ()):
+        needs = documents[user.partition("/")[2]]["dependsOn"]
+        openings += [(one, False) for to, one in needs.items() if full_key(platform.name, to) == network.key]
+    return ((port, exposed) for one, exposed in openings for port in one.get("ports", ()) if "name" in port)
+
+
+def _of_machines(inventory: Inventory, zones: Zones) -> Iterator[_Record]:
+    for label, machines in ((HOSTS, inventory.document["hosts"]), (SWITCHES, inventory.document["fabric"]["switches"])):
+        for name, machine in machines.items():
+            try:
+                address = ip_address(machine.get("address") or machine.get("management", {}).get("address", ""))
+            except ValueError:  # it has none, or is managed under a name
+                continue
+            if "%" not in str(address):
+                yield from _both_ways(f"{name}.{label}.{zones.forward}", (address,), zones)
+
+
+def _forward(view: str, name: str, addresses: Iterable[_Address | None]) -> Iterator[_Record]:
+    return ((view, name, "A" if one.version == 4 else "AAAA", str(one)) for one in addresses if one is not None)
+
+
+def _both_ways(name: str, addresses: Sequence[_Address | None], zones: Zones) -> Iterator[_Record]:
+    yield from _forward(INSIDE, name, addresses)
+    for address in filter(None, addresses) if zones.reverse else ():
+        pointer = f"{address.reverse_pointer}."
+        if any(pointer.endswith(f".{zone}") for zone in zones.reverse):
+            yield INSIDE, pointer, "PTR", name
