@@ -21,7 +21,7 @@ from lab import Lab, LabError
 from lab.demo.only import only_user
 from lab.demo.world import World, WorldError
 from lab.settings import Settings
-from tests.bench import measure, software, starting
+from tests.bench import measure, names, software, starting
 from tests.bench.measure import AddNode, Bare
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -47,6 +47,7 @@ def main() -> int:
     try:
         with only_user(settings), bench_platform() as (path, document), closing(lab):
             text = asyncio.run(run(World(lab, document), path, options.repetitions))
+            named = asyncio.run(names.write(World(lab, document), options.repetitions))
             commands = starting.write(settings)
             lab.ctl("platform", "rm", document["platform"], "--yes")
             handed = asyncio.run(software.write(lab))
@@ -55,7 +56,7 @@ def main() -> int:
         return 255
     document_before = TARGET.read_text(encoding="utf-8") if TARGET.exists() else TITLE
     TARGET.write_text(put(document_before, text), encoding="utf-8")
-    print(text, commands, handed, sep="\n")
+    print(text, named, commands, handed, sep="\n")
     print(f"written to {TARGET}")
     return 0
 

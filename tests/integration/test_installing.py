@@ -118,6 +118,16 @@ def test_root_reads_no_file_for_a_daemon_that_lays_a_link(walker: Walker, servin
     assert walker.machines.type("h1", f'grep -rF -e "$(sed -n 2p {key} | tail -c 16)" {folder}').returncode == 1
 
 
+def test_the_name_server_is_set_up_as_its_page_says(walker: Walker, serving: str) -> None:
+    said = walker.type(walker.blocks("names.md", "Setting it up"), "names")
+    assert "dc1.example.net. IN DS" in said
+    assert "web.hello.dc1.example.net. A is signed" in said
+    _, findings = walker.doctor("h3")
+    assert {one["result"] for one in findings if one["subject"] == "daemon/odyssey-names"} == {"ok"}
+    secrets = "/var/lib/odyssey-powerdns/*3 /etc/dnsdist/odyssey/key.pem /etc/{odyssey/names,powerdns/*.d}/api-key*"
+    assert set(walker.machines.must("h3", f"stat -c %a {secrets}").split()) == {"600"}
+
+
 def test_nodes_outlive_the_removal_and_the_purge_of_all_packages(walker: Walker, serving: str) -> None:
     machines, before = walker.machines, walker.containers()
     walker.type(walker.blocks("upgrade.md", "Removing a package"), "removal")

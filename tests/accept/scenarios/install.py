@@ -260,3 +260,22 @@ class Dying(InstallScenario):
             machines.must("h1", "odysseyctl ca revoke switch/sw2")
             asked = "odysseyctl doctor sw2"
             wait_until(lambda: "was revoked" in machines.type("h1", asked).stdout, 60, "sw2 is shut out", poll=1)
+
+
+class NameServing(InstallScenario):
+    name = "install-7"
+    title = "docs/names.md: a name server from the packages, which is back after a power cut"
+
+    def walk(self, walker: Walker) -> None:
+        machines = walker.machines
+        walker.install()
+        said = walker.type(walker.blocks("names.md", "Setting it up"), "names")
+        self.check("dc1.example.net. IN DS" in said and "172.16.10.1" in said, f"no DS record or no answer: {said}")
+        again = machines.must("h3", "odysseyctl names setup")
+        self.check(all(line in said for line in again.splitlines() if " IN DS " in line), "a second setup has new keys")
+        machines.power_off("h3")
+        machines.must("h1", "odysseyctl network scale hello/web 5")
+        machines.power_on("h3")
+        machines.must("h1", "for _ in $(seq 60); do odysseyctl names check && exit; sleep 2; done; false")
+        code, findings = walker.doctor("h3", "--wait 1m")
+        self.check(code == 0, f"doctor: {[one['text'] for one in findings if one['result'] == 'fault']}")
