@@ -212,7 +212,8 @@ def _members(outlook: Outlook, network: Network) -> list[Member]:
     nodes = outlook.state.nodes_of(network.key, ADMITTED, STANDBY)
     if back := _coming_back(outlook, network):  # one that stands by has other data, and must not take their place
         nodes = tuple(node for node in nodes if node.phase == ADMITTED or node.name in back)
-    busy = [node for node in nodes if node_document(node.name) in outlook.state.reserved]
+    held = (node for node in nodes if node_document(node.name) in outlook.state.reserved)
+    busy = [node for node in held if node.name not in outlook.state.unnamed]
     pending = (node for node in outlook.state.pending.values() if node.key == network.key)
     coming = [node for node in pending if node.phase not in (TASK, RUN)]
     coming += [node for node in busy if node.phase == STANDBY]  # it is decided, and not yet known to all
@@ -232,6 +233,8 @@ def _coming_back(outlook: Outlook, network: Network) -> set[str]:
 
 def _member(outlook: Outlook, node: NodeState, network: Network) -> Member:
     """A node as it serves now; while its agent tells nothing of it, it is neither counted on nor touched."""
+    if node.name in outlook.state.unnamed:  # whoever withdraws it may lower the count with that: it is not replaced
+        return Member(node.name, node.revision, node.phase, known=False, serves=False, proven=False)
     seen = outlook.sees(node)
     well = seen.healthy is True
     unmanaged = node.host not in outlook.state.present or (seen.healthy is None and bool(seen.reason))

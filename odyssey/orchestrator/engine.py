@@ -128,7 +128,7 @@ class Engine:
     def seen(self) -> Snapshot:
         """What is known without asking anybody, for decisions; `reserved` is whatever somebody works on."""
         snapshot = self._view.snapshot({}, self._questions.present(), self._placed())
-        return replace(snapshot, reserved=self.locks.taken(), cut=self.cut)
+        return replace(snapshot, reserved=self.locks.taken(), cut=self.cut, unnamed=self._runner.naming.unnamed())
 
     def gathering(self, state: Snapshot) -> bool:
         """Whether members are missing in `state` that may only not have found this leader yet."""

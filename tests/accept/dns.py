@@ -54,7 +54,7 @@ def values(answer: dns.message.Message) -> list[str]:
 
 def ask(opened: socket.socket, server: str, name: str, kind: str) -> dns.message.Message:
     """By UDP, with signatures."""
-    return dns.query.udp_with_fallback(dns.message.make_query(name, kind, want_dnssec=True), server, 5, udp_sock=opened)[0]
+    return dns.query.udp(dns.message.make_query(name, kind, want_dnssec=True), server, 5, sock=opened)
 
 
 def validate(answer: dns.message.Message, keys: dns.rrset.RRset) -> None:
@@ -78,7 +78,8 @@ async def asking(world: World, network: str) -> AsyncIterator[list[Look]]:
         while going:
             begun = time.monotonic()
             answer, at = ask(opened, server, name, "A"), time.time()
-            targets = (one.split()[-1].partition(".")[0] for one in values(ask(opened, server, f"_http._tcp.{name}", "SRV")))
+            services = values(ask(opened, server, f"_http._tcp.{name}", "SRV"))
+            targets = (one.split()[-1].partition(".")[0] for one in services)
             looks.append(Look(at, answer, time.time(), frozenset(targets)))
             time.sleep(max(0.0, begun + EVERY - time.monotonic()))
 

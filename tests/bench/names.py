@@ -53,7 +53,7 @@ async def write(world: World, repetitions: int) -> str:
         f"- p95 of an admission is **{1000 * _figures(named)[1]:.0f} ms** (goal: below {1000 * dns.GOAL:.0f}). It"
         " includes the stage `admit`: no name comes before its node can be reached.",
         f"- A stage takes **{stage / bare:.1f} times** as long as the bare requests to PowerDNS.",
-        f"- A plan takes **{statistics.median(with_names) / statistics.median(without):.2f} times** as long with names.",
+        f"- With names a plan takes **{_figures(with_names)[0] / _figures(without)[0]:.2f} times** as long.",
         "",
     ])  # fmt: skip
     write_part(TARGET, "names", text)
@@ -99,6 +99,7 @@ async def _large_zone(state: Snapshot, repetitions: int) -> Rows:
     changed = _admission(state)().steps[0].changes
     before, after = touched_sets(changed, state, state.folded(changed))
     keys = [key for key in after if before.get(key) != after[key]]
+    admission = {key: after[key] for key in keys}
     rows: dict[str, list[float]] = {}
 
     async def timed(name: str, work: Any) -> None:
@@ -121,7 +122,7 @@ async def _large_zone(state: Snapshot, repetitions: int) -> Rows:
             with socket.socket(type=socket.SOCK_DGRAM) as opened:
                 opened.setblocking(False)
                 for _ in range(repetitions):
-                    await timed("large zone: the stage of an admission", keeping.give({key: after[key] for key in keys}))
+                    await timed("large zone: the stage of an admission", keeping.give(admission))
                     await timed("large zone: its two requests, bare", bare())
                     await keeping.give({key: before.get(key) for key in keys})
                     asking = asyncio.to_thread(dns.ask, opened, servers.address, f"shop-n2-1.{ZONE}", "A")
