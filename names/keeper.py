@@ -33,6 +33,7 @@ class Keeper:
         self._news = asyncio.Event()
         self._next_round = asyncio.Event()
         self._away: Problem | None = None
+        self._slow = False  # then nobody waits for it, until it has done a round or fails at once
         self._of_zones: list[Problem] = []
         self._refused: dict[Key, str] = {}
         self._foreign: dict[str, set[Key]] = {}
@@ -54,10 +55,11 @@ class Keeper:
             return []
         self._changed |= own
         self._news.set()
-        if self._away is None:
+        if not self._slow:
             try:
                 await asyncio.wait_for(self._next_round.wait(), seconds)
-            except TimeoutError:  # until its round ends, nobody waits for it again
+            except TimeoutError:
+                self._slow = True
                 text = f"PowerDNS of the view {self.server.view} takes longer than {seconds:g} s"
                 self._away = Problem(text, f"on the name server: systemctl status pdns@odyssey-{self.server.view}")
         return [problem.text for problem in self.problems()]
@@ -72,9 +74,10 @@ class Keeper:
             try:
                 # A request that was given up may still be carried out, and after a newer one.
                 await self._round(changed, verify_seconds if self._away is None else look_seconds)
-                self._away = None
+                self._away, self._slow = None, False
             except PowerDnsError as error:
                 self._away, self._verified = error.problem, None
+                self._slow = isinstance(error.__cause__, TimeoutError)
             for problem in set(self.problems()).difference(before):
                 _log.warning("%s; %s", problem.text, problem.remedy)
             this_round.set()

@@ -12,7 +12,7 @@ import schemas
 from names.client import Client, NoAnswer
 from names.keeper import Keeper, Publish
 from names.powerdns import PowerDns, PowerDnsError
-from names.zones import ZONES, Json, is_frame, zone_of
+from names.zones import ZONES, Json, is_frame
 from rdmp.participant import Effect, Participant, Refused, Transaction, fold
 from rdmp.rpc import RpcError, check_call
 
@@ -88,9 +88,9 @@ class NamesParticipant(Participant):
             case "read":
                 views = await asyncio.gather(*(self._read(keeper) for keeper in self.keepers))
                 return {"views": {keeper.server.view: one for keeper, one in zip(self.keepers, views, strict=True)}}
-        zone = zone_of(params["name"], self._documents.get(ZONES, {}).get("inside", ()))
+        question = params["client"], params["name"], params["type"], params.get("zone")
         try:
-            return await asyncio.to_thread(self._client.explain, params["client"], params["name"], params["type"], zone)
+            return await asyncio.to_thread(self._client.explain, *question)
         except NoAnswer as error:
             raise RpcError("failed", str(error)) from error
 
@@ -103,6 +103,7 @@ class NamesParticipant(Participant):
         """What the cluster's zones of a view hold now, whatever was decided."""
         server = keeper.server
         sets: dict[str, Any] = {}
+        await keeper.follow({ZONES}, self._stage_seconds)  # else it would tell of a server that is back by now
         try:
             zones = {name: one for name, one in (await server.zones()).items() if one.account == server.account}
             for name, zone in zones.items():

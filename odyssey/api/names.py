@@ -86,6 +86,7 @@ class Names:
         found, views, chain = [], [], []
         for question in questions:
             params = {"client": question.asker.address, "name": question.name, "type": question.type}
+            params |= {"zone": zone} if (zone := zones.around(question.name)) else {}
             try:
                 told = await self._naming.ask("ask", params, READ_SECONDS)
             except RpcError as error:

@@ -161,6 +161,9 @@ addAction(OrRule({{NotRule(OpcodeRule(DNSOpcode.Query)), QTypeRule(DNSQType.AXFR
 -- the DS record of a zone is its parent's (RFC 4035, 3.1.4.1)
 addAction(AndRule({{inside, RDRule(), QTypeRule(DNSQType.DS), OrRule({{{apexes}}})}}), {world})
 addAction(AndRule({{inside, makeRule({{{_texts(site.zones(INSIDE))}}})}}), PoolAction('{INSIDE}'))
+-- a name without a dot, such as `db`, is that of somebody's /etc/hosts, and none of the world's business
+local dotless = AndRule({{QNameLabelsCountRule(2, 127), OrRule({{QTypeRule(DNSQType.A), QTypeRule(DNSQType.AAAA)}})}})
+addAction(AndRule({{inside, dotless}}), RCodeAction(DNSRCode.NXDOMAIN, {{ra=true}}))
 addAction(inside, {world})
 
 addAction(AndRule({{TCPRule(false), MaxQPSIPRule({OUTSIDE_RATE}, 24, 56)}}), TCAction())

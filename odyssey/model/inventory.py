@@ -167,6 +167,11 @@ class Zones:
         reverse = tuple(f"{zone}." for zone in names.get("reverse", ()))
         return cls(f"{names['zone']}.", reverse, int(names.get("ttl", TTL)))
 
+    def around(self, name: str) -> str | None:
+        """The innermost of them in which a name with its final dot lies."""
+        found = (zone for zone in (self.forward, *self.reverse) if f".{name}".endswith(f".{zone}"))
+        return max(found, key=len, default=None)
+
 
 @dataclass(frozen=True, slots=True)
 class Switch:

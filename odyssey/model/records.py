@@ -158,11 +158,11 @@ def of_answer(question: Question, told: Json, zones: Zones) -> Iterator[Finding]
     """Whether a client was answered, and by the view that it ought to get."""
     asker, name = question.asker, question.name
     who = f"{asker.name} ({asker.address})" if asker.prefix else "a client inside" if asker.view else asker.address
-    ours = any(f".{name}".endswith(f".{zone}") for zone in (zones.forward, *zones.reverse))
+    ours = zones.around(name)
     setup = "on the name server: odysseyctl names setup"
     if told["rcode"] == "REFUSED":
         remedy = f"that is right for a client outside; else, {setup} with --inside, --zone, --reverse or --forward"
-        due = ours and (asker.address == HERE or f".{name}".endswith(f".{zones.forward}"))
+        due = ours == zones.forward or (ours and asker.address == HERE)
         yield Finding("fault" if due else "warning", "view", f"{who} is refused {name}", remedy)
     elif told["rcode"] not in ("NOERROR", "NXDOMAIN"):
         remedy = "on the name server: odysseyctl doctor" if ours else "look at the resolvers that --forward has named"

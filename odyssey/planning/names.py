@@ -152,6 +152,5 @@ def _forward(view: str, name: str, addresses: Iterable[_Address | None]) -> Iter
 def _both_ways(name: str, addresses: Sequence[_Address | None], zones: Zones) -> Iterator[_Record]:
     yield from _forward(INSIDE, name, addresses)
     for address in filter(None, addresses) if zones.reverse else ():
-        pointer = f"{address.reverse_pointer}."
-        if any(pointer.endswith(f".{zone}") for zone in zones.reverse):
+        if zones.around(pointer := f"{address.reverse_pointer}.") in zones.reverse:
             yield INSIDE, pointer, "PTR", name

@@ -117,7 +117,8 @@ class Containers(NamesScenario):
         docker = ("docker", f"--host=unix://{shop.lab.docker_socket(node.host)}", "exec", node.id)
 
         async def found(name: str) -> set[str]:
-            asked = await asyncio.to_thread(run, [*docker, "sh", "-c", f"getent hosts {name} || true"])
+            """By getaddrinfo, as programs do; `getent hosts` asks for IPv6 alone first, which the file may not have."""
+            asked = await asyncio.to_thread(run, [*docker, "sh", "-c", f"getent ahosts {name} || true"])
             return {line.split()[0] for line in asked.splitlines()}
 
         async with self._listening(shop, node.host) as heard:
