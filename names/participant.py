@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from typing import Any
 
 import schemas
@@ -19,6 +19,15 @@ from rdmp.rpc import RpcError, check_call
 _Changes = dict[str, Json | None]
 
 
+@dataclass(slots=True)
+class _Promise:
+    """A transaction that was voted for; `writing` tells what is wrong, once it is begun."""
+
+    seq: int
+    changes: _Changes
+    writing: asyncio.Future[list[list[str]]] | None = None
+
+
 class NamesParticipant(Participant):
     """Its vote does not depend on PowerDNS, and a stage waits for that at most `stage_seconds`."""
 
@@ -28,7 +37,7 @@ class NamesParticipant(Participant):
         self.restored = asyncio.Event()
         self._client = client
         self._stage_seconds = stage_seconds
-        self._open: dict[str, tuple[int, _Changes]] = {}
+        self._open: dict[str, _Promise] = {}
         self._marks: dict[str, str] = {}
         self._digest: str | None = None
         self._revision = 0
@@ -36,7 +45,7 @@ class NamesParticipant(Participant):
     async def restore(self, state: Mapping[str, Json], in_doubt: Sequence[Transaction]) -> None:
         self._fold(state)
         for tx in sorted(in_doubt, key=lambda one: one.seq):
-            self._open[tx.id] = tx.seq, _changes(tx)
+            self._open[tx.id] = _Promise(tx.seq, _changes(tx))
             if tx.stage is not None:  # it may be in DNS already
                 self._fold(_changes(tx))
         self.restored.set()
@@ -44,21 +53,27 @@ class NamesParticipant(Participant):
     async def prepare(self, tx: Transaction) -> Effect:
         if faults := schemas.validate("names-operation", tx.operation):
             raise Refused(f"the operation is not valid: {faults[0].message}")
-        self._open[tx.id] = tx.seq, _changes(tx)
+        self._open[tx.id] = _Promise(tx.seq, _changes(tx))
         return Effect()
 
     async def commit(self, tx: Transaction, stage: str) -> Effect:
-        _, changes = self._open.get(tx.id) or (tx.seq, _changes(tx))
-        # Nothing is locked for names, so one that waits for a host may come to its stage after a newer one.
-        for seq, older in self._open.values():
-            for key in changes.keys() & older.keys() if seq < tx.seq else ():
-                del older[key]
-        self._fold(changes)
-        self._revision = max(self._revision, tx.seq)
-        told = await asyncio.gather(*(keeper.follow(set(changes), self._stage_seconds) for keeper in self.keepers))
+        promise = self._open.get(tx.id) or _Promise(tx.seq, _changes(tx))
+        told = await asyncio.shield(self._write(promise))
         self._open.pop(tx.id, None)
+        self._revision = max(self._revision, tx.seq)
         wrong = dict.fromkeys(text for texts in told for text in texts)
-        return Effect(state=changes, degraded=f"names follow: {'; '.join(wrong)}" if wrong else None)
+        return Effect(state=promise.changes, degraded=f"names follow: {'; '.join(wrong)}" if wrong else None)
+
+    def _write(self, promise: _Promise) -> asyncio.Future[list[list[str]]]:
+        """Begin to carry out a decision, unless that is begun."""
+        if promise.writing is None:
+            # Nothing is locked for names, so one that waits for a host may come to its stage after a newer one.
+            for older in (one for one in self._open.values() if one.seq < promise.seq):
+                older.changes = {key: one for key, one in older.changes.items() if key not in promise.changes}
+            self._fold(promise.changes)
+            keys = set(promise.changes)
+            promise.writing = asyncio.gather(*(keeper.follow(keys, self._stage_seconds) for keeper in self.keepers))
+        return promise.writing
 
     async def abort(self, tx: Transaction) -> Effect:
         self._open.pop(tx.id, None)
@@ -73,7 +88,7 @@ class NamesParticipant(Participant):
         self._digest = None
 
     async def status(self, tx_id: str) -> Json:
-        return {"sets": sorted(self._open[tx_id][1])} if tx_id in self._open else {}
+        return {"sets": sorted(self._open[tx_id].changes)} if tx_id in self._open else {}
 
     async def observe(self) -> Json:
         return {"revision": self._revision, **self._standing()}
@@ -83,6 +98,10 @@ class NamesParticipant(Participant):
         match method:
             case "standing":
                 return self._standing()
+            case "admitted":
+                if params["tx"] in self._open:
+                    self._write(self._open[params["tx"]])
+                return {}
             case "marks":
                 return {"marks": dict(self._marks), "open": sorted(self._open)}
             case "read":

@@ -17,7 +17,7 @@ from typing import Any
 import schemas
 from odyssey.config import OrchestratorLimits
 from odyssey.model.alarm import Alarm, Severity
-from odyssey.model.naming import NAMES
+from odyssey.model.naming import NAMES, is_controller
 from odyssey.model.state import ADMITTED
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.resync import BATCH, Changes, Expected, differ, explained
@@ -110,8 +110,12 @@ class Naming:
         return replace(record, participants=others, stages=tuple(stage for stage in record.stages if stage in used))
 
     def hear(self, news: TxProgress, record: TxRecord) -> None:
-        """Follow the votes of a transaction: starting nodes may take minutes, and nobody waits so long for this one."""
-        if news.kind == "created" and NAMES in record.participants:
+        """Follow a transaction. Starting nodes may take minutes, and nobody waits so long for this vote."""
+        if NAMES not in record.participants:
+            return
+        if news.kind == "done" and news.stage == "admit" and is_controller(news.participant or ""):
+            self._loop.call_soon(self._hasten, record)
+        elif news.kind == "created":
             self._loop.call_later(self._limits.leader_wait, self._wait_no_longer, record.id)
         elif news.participant == NAMES and news.kind in ("vote", "unheard") and news.reason != "yes":
             self._leave_out(news.reason or "it refuses")
@@ -119,6 +123,17 @@ class Naming:
     def was_in_the_way(self, record: TxRecord) -> bool:
         """Whether an aborted transaction would go without it the next time."""
         return NAMES in record.participants and not self._takes_part()
+
+    def _hasten(self, record: TxRecord) -> None:
+        """New nodes are reached once the switches have them; their agents may need longer than all of DNS to keep them.
+
+        But where a switch cannot keep a node dark, its agent has yet to bring its link up.
+        """
+        inventory, awaited = self._view.state().inventory, set(self._hub.awaited(record.id))
+        hosts = awaited & inventory.hosts.keys() if inventory is not None else set()
+        if inventory is not None and hosts and hosts == awaited and all(map(inventory.keeps_dark, hosts)):
+            telling = asyncio.create_task(self._hub.call(NAMES, "admitted", {"tx": record.id}, SYNC_SECONDS))
+            telling.add_done_callback(lambda task: task.cancelled() or task.exception())  # its stage comes anyway
 
     def _wait_no_longer(self, tx: str) -> None:
         entry = self._view.entries.get(tx)

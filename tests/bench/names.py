@@ -50,8 +50,8 @@ async def write(world: World, repetitions: int) -> str:
         " through dnsdist. Milliseconds.", "",
         row("what", "median", "p95", "most"), "|---|---|---|---|",
         *(row(name, *(f"{1000 * one:.1f}" for one in _figures(values))) for name, values in rows.items()), "",
-        f"- p95 of an admission is **{1000 * _figures(named)[1]:.0f} ms** (goal: below {1000 * dns.GOAL:.0f}). It"
-        " includes the stage `admit`: no name comes before its node can be reached.",
+        f"- p95 of an admission is **{1000 * _figures(named)[1]:.0f} ms** (goal: below {1000 * dns.GOAL:.0f}). That"
+        " includes the admission by the switches: no name comes before its node can be reached.",
         f"- A stage takes **{stage / bare:.1f} times** as long as the bare requests to PowerDNS.",
         f"- With names a plan takes **{_figures(with_names)[0] / _figures(without)[0]:.2f} times** as long.",
         "",
