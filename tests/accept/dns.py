@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import datetime
+from functools import cached_property
 from pathlib import Path
 
 import dns.dnssec
@@ -33,18 +34,25 @@ GOAL = 0.050
 """Seconds from an admission to its first right answer, in 19 of 20."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Look:
-    """What the name of a network and its SRV records led to, and when each answer came (seconds since 1970)."""
+    """The answers for the name of a network and for its SRV records, and when each came (seconds since 1970).
+
+    They are read afterwards: all of the lab shares two processors with this client.
+    """
 
     at: float
-    answer: dns.message.Message
+    wire: bytes
     srv_at: float
-    targets: frozenset[str]
+    srv_wire: bytes
 
-    @property
+    @cached_property
     def addresses(self) -> frozenset[str]:
-        return frozenset(values(self.answer))
+        return frozenset(values(dns.message.from_wire(self.wire)))
+
+    @cached_property
+    def targets(self) -> frozenset[str]:
+        return frozenset(one.split()[-1].partition(".")[0] for one in values(dns.message.from_wire(self.srv_wire)))
 
 
 def values(answer: dns.message.Message) -> list[str]:
@@ -75,12 +83,17 @@ async def asking(world: World, network: str) -> AsyncIterator[list[Look]]:
     going = True
 
     def look(opened: socket.socket) -> None:
+        questions = ((name, "A"), (f"_http._tcp.{name}", "SRV"))
+        address, service = (dns.message.make_query(*one, want_dnssec=True).to_wire() for one in questions)
+        opened.settimeout(5)
+        opened.connect((server, 53))
         while going:
             begun = time.monotonic()
-            answer, at = ask(opened, server, name, "A"), time.time()
-            services = values(ask(opened, server, f"_http._tcp.{name}", "SRV"))
-            targets = (one.split()[-1].partition(".")[0] for one in services)
-            looks.append(Look(at, answer, time.time(), frozenset(targets)))
+            opened.send(address)
+            wire, at = opened.recv(4096), time.time()
+            opened.send(service)
+            srv_wire = opened.recv(4096)
+            looks.append(Look(at, wire, time.time(), srv_wire))
             time.sleep(max(0.0, begun + EVERY - time.monotonic()))
 
     with udp_socket(world.lab.netns("mgmt")) as opened:
@@ -128,7 +141,7 @@ async def admit(world: World, network: str, low: int, high: int) -> Sequence[Adm
     for event in told:
         address, node = event.data["address"], event.data["node"]
         first = next(look for look in looks if address in look.addresses)
-        validate(first.answer, keys)
+        validate(dns.message.from_wire(first.wire), keys)
         listed = next(look.srv_at for look in looks if node in look.targets)
         found.append(Admission(first.at - admitted[address], listed - admitted[address], tuple(sorted(early))))
     await world.settled()
