@@ -19,10 +19,11 @@ from odyssey.model import Snapshot
 from odyssey.model.apart import not_apart
 from odyssey.model.holdings import Holdings
 from odyssey.model.ipam import address6_of
-from odyssey.model.naming import CONTROLLER
+from odyssey.model.naming import CONTROLLER, NAMES
 from odyssey.model.profiles import PROFILES
 from odyssey.planning.documents import neighbours, reachable, whole_intent
 from odyssey.planning.goals import Goal, StartGoal, plan
+from odyssey.planning.names import record_sets
 from odyssey.planning.steps import (
     CopyStep,
     DrainStep,
@@ -37,6 +38,7 @@ from odyssey.planning.steps import (
 )
 from odyssey.planning.targets import fresh, names_of
 from odyssey.services import Wish
+from rdmp.participant import fold
 from tests.unit.planning.wishes import apply_platform
 
 Json = dict[str, Any]
@@ -152,6 +154,7 @@ class World:
         self.files: dict[str, Json] = {}
         self.intent: dict[str, Any] = {}
         self.avoid: dict[str, list[str]] = {}
+        self.names: dict[str, Mapping[str, Any]] = {}
 
     def cut(self, *hosts: str) -> None:
         """Let these hosts have no live cable, and all others have one."""
@@ -196,13 +199,21 @@ class World:
                 assert node in self.containers[host]
                 assert self.state.nodes[node].phase == "draining"
             return
-        if isinstance(step, WatchStep | FetchStep | CopyStep | UnnameStep):
+        if isinstance(step, UnnameStep):
+            self.names = record_sets(replace(self.state, unnamed=frozenset(step.nodes)))
+            return
+        if isinstance(step, WatchStep | FetchStep | CopyStep):
             return  # others do it
         assert len(step.nodes) == len(set(step.nodes)), "a node is named twice"
         assert not self.state.reserved.intersection(step.objects)
         started = {spec["node"] for item in step.participants.values() for spec in _starts(item)}
         dark = step.participants.get(CONTROLLER, {"prepare": {"dark": {}}})["prepare"]["dark"]
         assert set(dark) == {f"binding/{node}" for node in started}
+        if NAMES in step.participants:
+            schemas.check("names-operation", step.participants[NAMES])
+            for told in step.participants[NAMES]["stages"].values():
+                fold(self.names, told["changes"])
+            step = replace(step, participants={name: one for name, one in step.participants.items() if name != NAMES})
         for name, operation in step.participants.items():
             schemas.check("controller-operation" if name == CONTROLLER else "agent-operation", operation)
             assert set(operation["stages"]) <= set(step.stages)

@@ -1,0 +1,248 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""odyssey-names with Debian's PowerDNS and dnsdist, alone and in the transactions of a whole odysseyd."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import os
+import signal
+import time
+from collections.abc import AsyncIterator, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import dns.dnssec
+import dns.message
+import dns.rrset
+import pytest
+
+from names.client import SOURCE, of_anchor, of_signatures, of_tls
+from odyssey.machine.daemons import MachineError
+from rdmp.participant import Effect, Refused, Transaction
+from tests.integration.orchestra import INVENTORY, PLATFORM, Orchestra
+from tests.nameserver import ZONE, Keeping, Servers
+from tests.waiting import until
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="a name server's ports need root")
+ZONES = {"zones": {"inside": [f"{ZONE}.", "10.in-addr.arpa."], "outside": [f"{ZONE}."], "ttl": 5}}
+STRANGER = "203.0.113.2"
+Json = Mapping[str, Any]
+
+
+def sets(view: str = "inside", **addresses: str | None) -> dict[str, Json | None]:
+    return {f"{view} {name}.{ZONE}. A": {"values": [one]} if one else None for name, one in addresses.items()}
+
+
+@pytest.fixture
+def servers(tmp_path: Path) -> Iterator[Servers]:
+    with Servers(tmp_path / "ns") as running:
+        yield running
+
+
+@pytest.fixture
+async def keeping(servers: Servers) -> AsyncIterator[Keeping]:
+    async with Keeping(servers, verify_seconds=0.2) as running:
+        assert (await running.give(ZONES)).degraded is None
+        yield running
+
+
+async def test_nothing_is_seen_before_its_stage_and_each_view_by_its_own(servers: Servers, keeping: Keeping) -> None:
+    tx = await keeping.prepare(sets(a="10.0.0.1") | sets("outside", b="10.0.0.2"))
+    await keeping.participant.abort(await keeping.prepare(sets(c="10.0.0.3")))
+    await keeping.ask("read")
+    assert servers.told("a") == []
+    assert (await keeping.participant.commit(tx, "neighbours")).degraded is None
+    told = {(name, client): servers.told(name, client=client) for name in "abc" for client in ("10.9.9.9", STRANGER)}
+    assert [key for key, values in told.items() if values] == [("a", "10.9.9.9"), ("b", STRANGER)]
+    with pytest.raises(Refused, match="not valid"):
+        await keeping.prepare({f"inside {ZONE}. NS": {"values": ["evil.test."]}})
+
+
+async def test_of_two_transactions_the_newer_counts_whichever_comes_first(servers: Servers, keeping: Keeping) -> None:
+    older = await keeping.prepare(sets(a="10.0.0.1", b="10.0.0.2"))
+    await keeping.give(sets(a=None))
+    assert (await keeping.participant.commit(older, "neighbours")).state == sets(b="10.0.0.2")
+    assert (servers.told("a"), servers.told("b")) == ([], ["10.0.0.2"])
+
+
+async def test_the_keeper_mends_what_is_ours_and_leaves_what_is_foreign(servers: Servers, keeping: Keeping) -> None:
+    await keeping.give(sets(a="10.0.0.1", b="10.0.0.2") | {f"inside c.{ZONE}. AAAA": {"values": ["::ffff:a00:1"]}})
+    servers.pdnsutil("add-record", ZONE, "printer", "A", "10.0.0.9")
+    servers.pdnsutil("delete-rrset", ZONE, "a", "A")
+    servers.pdnsutil("add-record", ZONE, "b", "A", "5", "10.6.6.6")
+    await until(lambda: (servers.told("a"), servers.told("b")) == (["10.0.0.1"], ["10.0.0.2"]))
+    await keeping.give({"zones": {"inside": [], "outside": []}})
+    assert (servers.told("a"), servers.told("printer")) == ([], ["10.0.0.9"])
+    assert [one["sets"] for topic, one in keeping.events if topic == "names.foreign"] == [[f"printer.{ZONE}. A"]]
+    assert sum("AAAA" in str(one) for _, one in keeping.events) == 1, "it was as it should be until its removal"
+
+
+async def test_without_a_journal_it_removes_nothing_until_it_is_told(servers: Servers) -> None:
+    async with Keeping(servers) as first:
+        await first.give(ZONES | sets(a="10.0.0.1", b="10.0.0.2"))
+    async with Keeping(servers) as second:
+        await second.give(sets(b="10.0.0.2"))
+        assert servers.told("a") == ["10.0.0.1"]
+        await second.give(ZONES)
+        assert (servers.told("a"), servers.told("b")) == ([], ["10.0.0.2"])
+
+
+async def test_one_set_that_is_refused_keeps_no_other_out(servers: Servers, keeping: Keeping) -> None:
+    servers.pdnsutil("add-record", ZONE, "b", "CNAME", "printer.example.org")
+    degraded = (await keeping.give(sets(a="10.0.0.1", b="10.0.0.2", c="10.0.0.3"))).degraded
+    assert f"refuses b.{ZONE}. A" in str(degraded)
+    assert (servers.told("a"), servers.told("c")) == (["10.0.0.1"], ["10.0.0.3"])
+    servers.pdnsutil("delete-rrset", ZONE, "b", "CNAME")
+    await until(lambda: servers.told("b") == ["10.0.0.2"])
+    assert (await keeping.give(sets(a=None))).degraded is None
+
+
+async def test_the_zone_of_another_account_is_refused_by_keeper_and_setup(servers: Servers, keeping: Keeping) -> None:
+    await keeping.give(sets(a="10.0.0.1"))
+    servers.pdnsutil("set-account", ZONE, "odyssey:other")
+    before = servers.pdnsutil("list-zone", ZONE)
+    assert "'odyssey:other'" in str((await keeping.give(sets(a=None, b="10.0.0.2"))).degraded)
+    with pytest.raises(MachineError, match="'odyssey:other'"):
+        servers.set_up()
+    assert servers.pdnsutil("list-zone", ZONE) == before
+
+
+@pytest.mark.parametrize("blow", [signal.SIGSTOP, signal.SIGKILL])
+async def test_a_server_that_is_away_holds_up_nothing_and_follows(servers: Servers, blow: signal.Signals) -> None:
+    async with Keeping(servers, stage_seconds=0.2) as keeping:
+        await keeping.give(ZONES | sets(a="10.0.0.1"))
+        await until(lambda: servers.told("a"))
+        os.kill(servers.pids["pdns-inside"], blow)
+        for changes in (sets(b="10.0.0.2"), sets(a=None, b="10.0.0.3")):
+            assert "names follow: PowerDNS of the view inside" in str((await keeping.give(changes)).degraded)
+        if blow == signal.SIGKILL:
+            servers.stop("pdns-inside")
+            servers.start("pdns-inside")
+        os.kill(servers.pids["pdns-inside"], signal.SIGCONT)
+        await until(lambda: (servers.told("a"), servers.told("b")) == ([], ["10.0.0.3"]))
+
+
+def test_setup_keeps_its_keys_also_where_one_view_is_lost(servers: Servers) -> None:
+    before = servers.set_up()
+    assert servers.set_up() == before
+    servers.stop("pdns-inside")
+    servers.places.database("inside").unlink()
+    after = servers.set_up()
+    assert (after.pin, after.records[0]) == (before.pin, before.records[0])
+    assert servers.set_up(zone="next.example.net").pin == before.pin
+
+
+def test_a_stranger_gets_neither_the_world_nor_a_transfer_nor_a_reverse_zone(servers: Servers) -> None:
+    questions = (("example.org.", "A"), (f"{ZONE}.", "AXFR"), ("10.in-addr.arpa.", "SOA"), ("version.bind.", "TXT"))
+    assert {servers.client.explain(STRANGER, *one, None)["rcode"] for one in questions} == {"REFUSED"}
+
+
+async def test_each_link_of_the_chain_can_break(servers: Servers, keeping: Keeping) -> None:
+    await keeping.give(sets(a="10.0.0.1"))
+    reply = servers.client.ask(SOURCE, f"a.{ZONE}.", "A")
+    keys = (servers.client.ask(SOURCE, zone, "DNSKEY").message.answer for zone in (f"{ZONE}.", "10.in-addr.arpa."))
+    own, other = (next(one for one in answer if one.rdtype.name == "DNSKEY") for answer in keys)
+    days = (0, 3640, 3660)
+    assert [of_tls(reply, time.time() + 86400 * day).result for day in days] == ["ok", "warning", "fault"]
+    for key, result in ((own[0], "ok"), (other[0], "fault")):
+        parent = dns.message.Message()
+        parent.answer.append(dns.rrset.from_rdata(own.name, 5, dns.dnssec.make_ds(own.name, key, "SHA256")))
+        assert of_anchor(own, parent).result == result
+    assert of_signatures("answer", reply.message, own).result == "ok"
+    reply.message.answer.sort(key=lambda one: one.rdtype)
+    reply.message.answer[0] = dns.rrset.from_text(f"a.{ZONE}.", 5, "IN", "A", "10.6.6.6")
+    assert "is not valid" in of_signatures("answer", reply.message, own).text
+    del reply.message.answer[1]
+    assert "is not signed" in of_signatures("answer", reply.message, own).text
+
+
+# In the transactions of odysseyd
+
+
+@pytest.fixture
+async def shop(tmp_path: Path, servers: Servers) -> AsyncIterator[Orchestra]:
+    """app is exposed, and has no service address."""
+    whole, platform = Orchestra(tmp_path), copy.deepcopy(PLATFORM)
+    platform["networks"]["app"]["exposedTo"] = {"edge": {"ports": [{"protocol": "tcp", "port": 8080}]}}
+    async with Keeping(servers) as keeping:
+        whole.members["names"] = keeping.participant
+        await whole.start()
+        await whole.join()
+        names = {**INVENTORY["names"], "zone": ZONE, "reverse": ["16.172.in-addr.arpa"], "ttl": 1}
+        await whole.serve("setInventory", "inventory", {"document": {**INVENTORY, "names": names}})
+        await whole.serve("addPlatform", "shop", {"document": platform})
+        await until(lambda: len(servers.told("app.shop")) == 2)
+        yield whole
+        await whole.leave()
+        await whole.stop()
+
+
+async def scale(shop: Orchestra, count: int) -> Json:
+    system = {"platform": "shop", "Network": {"name": "app", "count": count}}
+    answer = await shop.serve("scaleNetwork", f"scale-{time.monotonic_ns()}", system)
+    assert answer["state"] == "done", answer
+    return answer
+
+
+async def has_alarm(shop: Orchestra, subject: str) -> bool:
+    return any(alarm["subject"] == subject for alarm in (await shop.ask("alarm.list"))["alarms"])
+
+
+async def test_what_it_has_missed_it_is_given_when_it_is_back(shop: Orchestra, servers: Servers) -> None:
+    await shop.leave("names")
+    await scale(shop, 4)
+    assert {one["state"] for one in (await shop.ask("names.list"))["sets"]} == {"unknown"}
+    await until(lambda: has_alarm(shop, "names"))
+    await shop.join("names")
+    await until(lambda: len(servers.told("app.shop")) == 4)
+    assert {one["state"] for one in (await shop.ask("names.list"))["sets"]} <= {"ok", "changing"}
+
+
+@pytest.mark.parametrize("step", ["prepare", "commit"])
+async def test_one_that_hangs_is_done_without(shop: Orchestra, servers: Servers, step: str) -> None:
+    participant, thawed = shop.members["names"], asyncio.Event()
+    real = getattr(participant, step)
+
+    async def hangs(tx: Transaction, *stage: str) -> Effect:
+        await thawed.wait()
+        effect: Effect = await real(tx, *stage)
+        return effect
+
+    setattr(participant, step, hangs)
+    await scale(shop, 3)
+    await scale(shop, 4)
+    thawed.set()
+    await until(lambda: len(servers.told("app.shop")) == 4)
+
+
+async def test_a_node_leaves_its_name_first_and_is_back_if_odysseyd_ends(shop: Orchestra, servers: Servers) -> None:
+    shop.members["controller"].gates["prepare"] = gate = asyncio.Event()
+    scaling = asyncio.create_task(scale(shop, 1))
+    await until(lambda: len(servers.told("app.shop", client=STRANGER)) == 1)
+    assert servers.told("shop-app-2"), "it is still admitted"
+    await shop.stop()
+    scaling.cancel()
+    await asyncio.gather(scaling, return_exceptions=True)
+    gate.set()
+    await shop.start()
+    await until(lambda: len(servers.told("app.shop", client=STRANGER)) == 2)
+
+
+async def test_check_tells_each_client_its_own_and_finds_what_is_wrong(shop: Orchestra, servers: Servers) -> None:
+    async def faults(**params: str) -> list[str]:
+        findings = (await shop.ask("names.check", **params))["findings"]
+        return [one["text"] for one in findings if one["result"] != "ok"]
+
+    assert await faults() == []
+    for client, view, rcode in (("shop/app", "inside", "NOERROR"), ("edge", "outside", "NXDOMAIN")):
+        (answer,) = (await shop.ask("names.check", **{"name": "db.shop", "from": client}))["answers"]
+        assert (answer["view"], answer["rcode"], answer["values"]) == (view, rcode, answer["wanted"] or [])
+    servers.pdnsutil("delete-rrset", ZONE, "db.shop", "A")
+    assert f"db.shop.{ZONE}. A (missing)" in (await faults(name="db.shop"))[0]
+    servers.pdnsutil("add-zone-key", ZONE, "ksk", "active", "ecdsa256", view="outside")
+    servers.stop("pdns-outside")
+    servers.start("pdns-outside")
+    assert f"the views of {ZONE}. have different keys" in await faults()
+    servers.stop("dnsdist")
+    assert "dnsdist" in (await faults())[-1]

@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What `odysseyctl names setup` is told."""
+
+from __future__ import annotations
+
+from dataclasses import fields
+from pathlib import Path
+
+import pytest
+
+from names.client import SOURCE
+from names.config import Config
+from odyssey.machine import nameserver_setup
+from odyssey.machine.nameserver_files import API_PORTS, CHECK_PORT, Places
+from odyssey.machine.nameserver_setup import own_resolvers, site_of
+from odyssey.model.records import HERE
+
+TOLD = {"zone": "DC1.example.net.", "address": "192.0.2.13,2001:db8::53", "inside": "10.0.0.0/8", "forward": "none"}
+
+
+def test_zones_are_taken_as_people_write_them() -> None:
+    site = site_of(TOLD | {"reverse": "10.in-addr.arpa.,10.in-addr.arpa"})
+    assert (site.zones("inside"), site.forward) == (("dc1.example.net", "10.in-addr.arpa"), ())
+
+
+@pytest.mark.parametrize(
+    ("option", "text"),
+    [
+        ("zone", "a'); os.execute('x"), ("zone", "a.test,b.test"), ("zone", ""), ("reverse", "10.0.0.0/8"),
+        ("address", "0.0.0.0"), ("address", "fe80::1%eth0"), ("address", "none"), ("inside", "10.0.0.1/8"),
+        ("inside", "fe80::%')/64"), ("forward", "192.0.2.13"), ("forward", "resolver.example.net"),
+    ],
+)  # fmt: skip
+def test_a_wrong_option_is_named(option: str, text: str) -> None:
+    with pytest.raises(ValueError, match=f"^--{option}"):
+        site_of(TOLD | {option: text})
+
+
+def test_it_does_not_forward_to_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(nameserver_setup, "RESOLV_CONF", tmp_path / "resolv.conf")
+    assert own_resolvers("") == "none"
+    (tmp_path / "resolv.conf").write_text("# nameserver 10.0.0.9\nnameserver 192.0.2.13\nnameserver 10.0.0.1\n")
+    assert own_resolvers("192.0.2.13") == "10.0.0.1"
+
+
+def test_odyssey_names_finds_by_its_defaults_what_setup_makes() -> None:
+    defaults, places = {one.name: one.default for one in fields(Config)}, Places()
+    assert {view: defaults[f"{view}_api"] for view in API_PORTS} == {
+        view: (places.loopback, port) for view, port in API_PORTS.items()
+    }
+    assert (defaults["dnsdist"], defaults["api_key_file"]) == ((places.loopback, CHECK_PORT), places.api_key)
+    assert SOURCE == HERE

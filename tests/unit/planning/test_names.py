@@ -1,0 +1,181 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The record sets of a state, and how plans bring them to odyssey-names."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import schemas
+from odyssey.deciding.decide import decide
+from odyssey.planning import names
+from odyssey.planning.goals import ScaleGoal, WithdrawGoal, plan
+from odyssey.planning.names import record_sets
+from odyssey.planning.steps import TransactionStep, UnnameStep
+from tests.unit.deciding.cluster import Cluster
+from tests.unit.planning import wishes
+from tests.unit.planning.worlds import Json, World, inventory, network, platform, refusal, service, snapshot
+
+ZONES = {"zone": "z.test", "reverse": ["1.10.in-addr.arpa", "2.0.192.in-addr.arpa", "0.0.d.f.ip6.arpa"]}
+HTTP = {"ports": [{"protocol": "tcp", "port": 80, "name": "http"}]}
+EXPOSED: Json = {"exposedTo": {"edge": HTTP}}
+
+
+def named(document: Json | None = None, **zones: Any) -> Json:
+    return {**(document or inventory()), "names": {**ZONES, **zones}}
+
+
+def world_of(*, there: bool = True, **networks: Json) -> World:
+    """odyssey-names is connected if it is `there`."""
+    world = World(snapshot({"inventory": named()}))
+    world.state = replace(world.state, present=world.state.present | ({"names"} if there else set()))
+    world.names = record_sets(world.state)
+    world.wish(wishes.apply_platform(platform(networks)))
+    return world
+
+
+def told(world: World, key: str) -> list[str] | None:
+    view, name, kind = key.split()
+    found = record_sets(world.state).get(f"{view} {name if name.endswith('.') else f'{name}.z.test.'} {kind}")
+    return list(found["values"]) if found else None
+
+
+def addresses(world: World, *nodes: int) -> list[str]:
+    return sorted(str(world.state.nodes[f"shop-app-{number}"].address) for number in nodes)
+
+
+def test_only_admitted_nodes_have_names_and_only_those_with_a_weight_serve_their_network() -> None:
+    world = world_of(app=network(1, count=2, standby=1), lb=network(2, dependsOn={"app": HTTP}))
+    assert told(world, "inside app.shop A") == addresses(world, 1, 2)
+    assert told(world, "inside shop-app-3 A") is None
+    assert told(world, "inside 2.0.1.10.in-addr.arpa. PTR") == ["shop-app-1.z.test."]
+    assert told(world, "inside 2.0.2.10.in-addr.arpa. PTR") is None, "no zone has it"
+    world.state = world.state.folded({"node/shop-app-1": {**world.state.nodes["shop-app-1"].document(), "weight": 0}})
+    assert told(world, "inside _http._tcp.app.shop SRV") == ["0 100 80 shop-app-2.z.test."]
+    assert told(world, "inside shop-app-1 A") == addresses(world, 1)
+    assert not [key for key in record_sets(world.state) if key.startswith("outside")]
+
+
+def test_a_service_address_stands_for_all_nodes_in_both_families_and_also_for_none() -> None:
+    world = world_of(app=network(1, count=0, **service(1, six=True), **EXPOSED))
+    for view in ("inside", "outside"):
+        assert told(world, f"{view} app.shop A") == ["10.1.0.1"]
+        assert told(world, f"{view} app.shop AAAA") == ["fd00:0:0:1::1"]
+        assert told(world, f"{view} _http._tcp.app.shop SRV") == ["0 100 80 app.shop.z.test."]
+    assert sum(key.endswith("ip6.arpa. PTR") for key in record_sets(world.state)) == 1
+
+
+def test_outside_knows_no_node_and_no_port_that_is_not_exposed() -> None:
+    peers = {"ports": [{"protocol": "udp", "port": 7000, "name": "gossip"}]}
+    world = world_of(app=network(1, count=2, peers=peers, **EXPOSED))
+    outside = {key: one["values"] for key, one in record_sets(world.state).items() if key.startswith("outside")}
+    assert outside == {
+        "outside app.shop.z.test. A": addresses(world, 1, 2),
+        "outside _http._tcp.app.shop.z.test. SRV": ["0 100 80 app.shop.z.test."],
+    }
+    assert len(told(world, "inside _gossip._udp.app.shop SRV") or ()) == 2
+
+
+def test_answers_stay_within_a_message(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(names, "MOST_TARGETS", 2)
+    monkeypatch.setattr(names, "MOST_ADDRESSES", 3)
+    world = world_of(app=network(1, count=4, **EXPOSED))
+    assert told(world, "inside app.shop A") == addresses(world, 1, 2, 3)
+    assert told(world, "inside _http._tcp.app.shop SRV") == ["0 100 80 app.shop.z.test."]
+
+
+def test_machines_have_names_where_they_have_an_address() -> None:
+    document = named()
+    document["hosts"]["h1"]["address"] = "192.0.2.11"
+    document["fabric"]["switches"]["sw1"]["management"] = {"address": "2001:DB8::21"}
+    document["fabric"]["switches"]["sw2"]["management"] = {"address": "sw2.example.net"}
+    assert set(record_sets(snapshot({"inventory": document}))) == {
+        "zones", "inside h1.hosts.z.test. A", "inside 11.2.0.192.in-addr.arpa. PTR", "inside sw1.switches.z.test. AAAA",
+    }  # fmt: skip
+
+
+_WISHES = st.one_of(
+    st.builds(wishes.scale_network, st.just("shop"), st.sampled_from(["app", "lb"]), st.integers(0, 4)),
+    st.builds(wishes.set_inventory, st.sampled_from([inventory(), named(), named(zone="y.test", ttl=9)])),
+    st.sampled_from([network(1), network(1, standby=1, **EXPOSED)]).map(
+        lambda app: wishes.apply_platform(platform({"app": app, "lb": network(2, **service(2))}))
+    ),
+)
+
+
+@given(st.lists(_WISHES, max_size=6))
+def test_the_transactions_give_it_all_that_the_state_has(history: list[Any]) -> None:
+    world = world_of(app=network(1, count=2), lb=network(2, dependsOn={"app": HTTP}, **service(2)))
+    for wish in (*history, wishes.remove_platform("shop")):
+        world.wish(wish)
+        assert world.names == record_sets(world.state)
+
+
+def test_names_go_with_the_neighbours_and_lock_nothing() -> None:
+    world = world_of(app=network(1, count=2))
+    for count, stages in ((3, ("admit", "neighbours")), (1, ("neighbours", "withdraw"))):
+        made = plan(world.state, ScaleGoal("shop", "app", count))
+        step = next(step for step in made.steps if isinstance(step, TransactionStep))
+        assert (step.stages, list(step.participants["names"]["stages"])) == (stages, ["neighbours"])
+        assert not [name for name in made.locks if "z.test" in name]
+
+
+def test_where_it_is_away_the_plan_says_so_and_waits_for_no_cache() -> None:
+    made = plan(world_of(there=False, app=network(1, count=2, **EXPOSED)).state, ScaleGoal("shop", "app", 1))
+    assert made.steps[0].title == "withdraw shop-app-2"
+    assert "odyssey-names is not there; it is brought up to date when it is back" in made.notes
+
+
+def test_customers_with_a_cache_get_their_ttl_while_only_the_node_is_held() -> None:
+    world = world_of(app=network(1, count=3, **EXPOSED))
+    made = plan(world.state, ScaleGoal("shop", "app", 2))
+    ahead = made.ahead()
+    assert ahead is not None and ahead.steps == (UnnameStep(("shop-app-3",), 5),)
+    assert ahead.locks == {"node/shop-app-3"}
+    world.state = replace(world.state, unnamed=frozenset({"shop-app-3"}))
+    assert told(world, "outside app.shop A") == addresses(world, 1, 2)
+    assert plan(world.state, ScaleGoal("shop", "app", 2)).steps == made.steps[1:]
+    outlook = Cluster(world).look()
+    held = replace(outlook.state, reserved=ahead.locks, unnamed=world.state.unnamed)
+    assert decide(replace(outlook, state=held)).goals == (), "the count is still 3, and nobody takes its place"
+
+
+@pytest.mark.parametrize(
+    ("more", "goal"),
+    [
+        ({}, ScaleGoal("shop", "app", 1)),
+        (EXPOSED | service(1), ScaleGoal("shop", "app", 1)),
+        (EXPOSED, ScaleGoal("shop", "app", 0)),
+        (EXPOSED, WithdrawGoal("shop", "app", ("shop-app-1",), "it is ill", ill=True)),
+    ],
+)
+def test_nobody_waits_for_caches_in_vain(more: Json, goal: ScaleGoal) -> None:
+    assert plan(world_of(app=network(1, count=2, **more)).state, goal).ahead() is None
+
+
+def test_a_service_address_is_recommended_once() -> None:
+    world = world_of(app=network(1))
+    made = world.wish(wishes.apply_platform(platform({"app": network(1, **EXPOSED)})))
+    assert "without a service address" in made.notes[-1]
+    assert world.wish(wishes.scale_network("shop", "app", 2)).notes == ()
+
+
+@pytest.mark.parametrize("document", [platform({"h1": network(1)}, "hosts"), platform({"app-": network(1)})])
+def test_what_cannot_stand_in_the_zone_is_refused_whichever_comes_first(document: Json) -> None:
+    assert refusal(World(snapshot({"inventory": named()})), wishes.apply_platform(document))
+    world = World()
+    world.wish(wishes.apply_platform(document))
+    assert list(refusal(world, wishes.set_inventory(named()))) == ["$.names.zone"]
+
+
+@pytest.mark.parametrize(
+    "zones",
+    [{"zone": "Z.test"}, {"zone": "z.test."}, {"zone": "10.in-addr.arpa"}, {"zone": "a..b"}, {"ttl": 0}, {"ttl": 61},
+     {"reverse": ["256.in-addr.arpa"]}, {"reverse": ["z.test"]}, {"zone": "z.test\n"}],
+)  # fmt: skip
+def test_a_wrong_zone_is_refused_with_its_path(zones: Json) -> None:
+    assert schemas.validate("inventory", named(**zones))[0].path.startswith(f"$.names.{next(iter(zones))}")
