@@ -9,7 +9,21 @@ import logging
 from collections.abc import Callable, Collection, Iterable, Mapping
 
 from names.powerdns import PowerDns, PowerDnsError, Unacceptable
-from names.zones import ZONES, Changes, Json, Key, Problem, Zone, by_zone, is_frame, keys_in, mends, zone_problems
+from names.zones import (
+    SETUP,
+    ZONES,
+    Changes,
+    Json,
+    Key,
+    Problem,
+    Zone,
+    by_zone,
+    is_frame,
+    keys_in,
+    lacks_servers,
+    mends,
+    zone_problems,
+)
 from rdmp.texts import named, plural
 
 _log = logging.getLogger(__name__)
@@ -35,6 +49,7 @@ class Keeper:
         self._away: Problem | None = None
         self._slow = False  # then nobody waits for it, until it has done a round or fails at once
         self._of_zones: list[Problem] = []
+        self._of_frames: list[Problem] = []
         self._refused: dict[Key, str] = {}
         self._foreign: dict[str, set[Key]] = {}
         self._verified: object = None  # the zones, wanted and found, as they were when all was last read
@@ -42,11 +57,14 @@ class Keeper:
 
     def problems(self) -> list[Problem]:
         """What keeps this view from being as it should."""
-        if self._away is not None or not self._refused:
-            return [self._away] if self._away is not None else self._of_zones
+        if self._away is not None:
+            return [self._away]
+        found = [*self._of_zones, *self._of_frames]
+        if not self._refused:
+            return found
         why = self._refused[min(self._refused)]
         text = f"PowerDNS of the view {self.server.view} refuses {named(sorted(map(str, self._refused)))}: {why}"
-        return [*self._of_zones, Problem(text, "remove the record that is in the way; odysseyctl names ls shows it")]
+        return [*found, Problem(text, "remove the record that is in the way; odysseyctl names ls shows it")]
 
     async def follow(self, keys: Iterable[str], seconds: float) -> list[str]:
         """Write the documents with these keys, and wait for that at most `seconds`; returns what is wrong."""
@@ -99,10 +117,14 @@ class Keeper:
             self._verified, self._due = (told, ours), self._loop.time() + verify_seconds
 
     async def _verify(self, ours: Mapping[str, Zone]) -> None:
-        """Read all, and set right what is ours: also in a zone that the inventory names no more."""
-        view, tried = self.server.view, set[Key]()
-        for name, zone in ours.items():
+        """Read all, and set right what is ours; in a zone that is named no more, once all that are named exist."""
+        view, tried, lost = self.server.view, set[Key](), []
+        named_zones = self._documents[ZONES][view]
+        # A slip in the name of the zone must not empty the one that clients use.
+        for name, zone in ((name, ours[name]) for name in ours if name in named_zones or ours.keys() >= {*named_zones}):
             found = await self.server.read(zone)
+            if name in named_zones and lacks_servers(found, name):
+                lost.append(Problem(f"{name} in the view {view} lacks its NS record, or the address of that", SETUP))
             wanted = by_zone(view, keys_in(view, self._documents), self._documents).get(name, {})
             changes = mends(wanted, found)
             tried |= changes.keys()
@@ -112,6 +134,7 @@ class Keeper:
             self._tell("names.foreign", name, foreign - self._foreign.get(name, set()), "of others, left as they are")
             self._foreign[name] = foreign
         self._refused = {key: why for key, why in self._refused.items() if key in tried}
+        self._of_frames = lost
 
     async def _write(self, zone: Zone, changes: Changes) -> None:
         """One set that is refused, say for a foreign CNAME of its name, must not keep the others out: it is halved."""

@@ -41,6 +41,7 @@ class NamesParticipant(Participant):
         self._marks: dict[str, str] = {}
         self._digest: str | None = None
         self._revision = 0
+        self._reading = asyncio.Lock()
 
     async def restore(self, state: Mapping[str, Json], in_doubt: Sequence[Transaction]) -> None:
         self._fold(state)
@@ -105,7 +106,8 @@ class NamesParticipant(Participant):
             case "marks":
                 return {"marks": dict(self._marks), "open": sorted(self._open)}
             case "read":
-                views = await asyncio.gather(*(self._read(keeper) for keeper in self.keepers))
+                async with self._reading:
+                    views = await asyncio.gather(*(self._read(keeper) for keeper in self.keepers))
                 return {"views": {keeper.server.view: one for keeper, one in zip(self.keepers, views, strict=True)}}
         question = params["client"], params["name"], params["type"], params.get("zone")
         try:

@@ -7,6 +7,7 @@ import asyncio
 import http.client
 import json
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, TypeVar
@@ -44,6 +45,7 @@ class PowerDns:
         self._address = address
         self._key_file = key_file
         self._seconds = seconds
+        self._threads = ThreadPoolExecutor(2, f"pdns-{view}")  # the keeper's and a reader's; one that hangs has no more
 
     async def zones(self) -> dict[str, Zone]:
         """Its zones by name."""
@@ -51,16 +53,16 @@ class PowerDns:
         def parse(zones: Any) -> dict[str, Zone]:
             return {one["name"].lower(): Zone(one["id"], one["account"], one["dnssec"]) for one in zones}
 
-        return await asyncio.to_thread(self._request, "GET", "", None, parse)
+        return await self._call("GET", "", None, parse)
 
     async def read(self, zone: Zone) -> dict[Key, RecordSet]:
         """All record sets of a zone."""
-        return await asyncio.to_thread(self._request, "GET", f"/{zone.id}", None, lambda told: dict(self._sets(told)))
+        return await self._call("GET", f"/{zone.id}", None, lambda told: dict(self._sets(told)))
 
     async def write(self, zone: Zone, changes: Changes) -> None:
         """Replace and delete record sets: all or none, for those who ask too."""
         rrsets = [{"name": key.name, "type": key.type, **self._rrset(one)} for key, one in changes.items()]
-        await asyncio.to_thread(self._request, "PATCH", f"/{zone.id}", {"rrsets": rrsets}, bool)
+        await self._call("PATCH", f"/{zone.id}", {"rrsets": rrsets}, bool)
 
     def _rrset(self, wanted: RecordSet | None) -> Mapping[str, Any]:
         if wanted is None:
@@ -76,6 +78,9 @@ class PowerDns:
             ours = any(comment["account"] == self.account for comment in one["comments"])
             if values or ours:  # pdnsutil leaves the comment of what it deletes
                 yield Key(one["name"].lower(), one["type"]), RecordSet(tuple(values), one["ttl"], ours)
+
+    async def _call(self, method: str, path: str, body: Any, parse: Callable[[Any], T]) -> T:
+        return await asyncio.wrap_future(self._threads.submit(self._request, method, path, body, parse))
 
     def _request(self, method: str, path: str, body: Any, parse: Callable[[Any], T]) -> T:
         who, unit = f"PowerDNS of the view {self.view}", f"pdns@odyssey-{self.view}"

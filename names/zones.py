@@ -89,6 +89,13 @@ def is_frame(key: Key, zone: str) -> bool:
     return own_server or (key.name == zone and key.type in ("SOA", "NS"))
 
 
+def lacks_servers(found: Mapping[Key, RecordSet], zone: str) -> bool:
+    """Whether a zone names no server, or its own without an address: resolvers then lose it."""
+    servers = found.get(Key(zone, "NS"), RecordSet((), 0)).values
+    own = f"ns.{zone}"
+    return not servers or (own in servers and not {Key(own, "A"), Key(own, "AAAA")} & found.keys())
+
+
 def zone_problems(view: str, wanted: Collection[str], zones: Mapping[str, Zone], account: str) -> Iterator[Problem]:
     """Zones that are missing, somebody else's, or not signed."""
     for name in wanted:

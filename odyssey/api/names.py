@@ -94,5 +94,6 @@ class Names:
                 break
             found.append(records.answered(question, told, rows))
             views += records.of_answer(question, told, zones)
+            views += records.of_told(found[-1], self._naming.wanted(), self._naming.changing())
             chain += [Finding(*(one[part] for part in _FINDING)) for one in told["chain"]]
         return found, [*views, *chain, *records.of_keys(chain)]

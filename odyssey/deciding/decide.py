@@ -25,6 +25,7 @@ from odyssey.planning.documents import neighbours, node_spec, reachable, told
 from odyssey.planning.goals import (
     AdmitGoal,
     ApplyGoal,
+    CloseGoal,
     FenceGoal,
     Goal,
     ReleaseGoal,
@@ -212,8 +213,7 @@ def _members(outlook: Outlook, network: Network) -> list[Member]:
     nodes = outlook.state.nodes_of(network.key, ADMITTED, STANDBY)
     if back := _coming_back(outlook, network):  # one that stands by has other data, and must not take their place
         nodes = tuple(node for node in nodes if node.phase == ADMITTED or node.name in back)
-    held = (node for node in nodes if node_document(node.name) in outlook.state.reserved)
-    busy = [node for node in held if node.name not in outlook.state.unnamed]
+    busy = [node for node in nodes if node_document(node.name) in outlook.state.reserved]
     pending = (node for node in outlook.state.pending.values() if node.key == network.key)
     coming = [node for node in pending if node.phase not in (TASK, RUN)]
     coming += [node for node in busy if node.phase == STANDBY]  # it is decided, and not yet known to all
@@ -233,8 +233,6 @@ def _coming_back(outlook: Outlook, network: Network) -> set[str]:
 
 def _member(outlook: Outlook, node: NodeState, network: Network) -> Member:
     """A node as it serves now; while its agent tells nothing of it, it is neither counted on nor touched."""
-    if node.name in outlook.state.unnamed:  # whoever withdraws it may lower the count with that: it is not replaced
-        return Member(node.name, node.revision, node.phase, known=False, serves=False, proven=False)
     seen = outlook.sees(node)
     well = seen.healthy is True
     unmanaged = node.host not in outlook.state.present or (seen.healthy is None and bool(seen.reason))
@@ -363,7 +361,12 @@ def _drained(outlook: Outlook, network: Network) -> Iterator[Decision]:
     # A clock that was set back makes nobody new.
     steady = {name for name, since in state.since.items() if not 0 <= now - since < STEADY_SECONDS}
     for node in state.nodes_of(network.key, DRAINING):
-        if node.host not in steady or node_document(node.name) in state.reserved:
+        if node_document(node.name) in state.reserved:
+            continue
+        if node.lingers and now - outlook.since.get(node.name, 0.0) >= node.linger:
+            goal = CloseGoal(network.platform, network.name, (node.name,), "caches of DNS have forgotten it")
+            yield Decision(goal, goal.reason, f"retire {node.name}")
+        if node.lingers or node.host not in steady:
             continue
         left = outlook.left.get(node.name)
         late = now - outlook.since.get(node.name, 0.0) >= network.drain_timeout

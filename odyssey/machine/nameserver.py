@@ -163,6 +163,10 @@ class NameServer:
             self._say(f"made the zone {zone} in the view {view}")
         pdnsutil("set-account", zone, self._account)
         pdnsutil("set-meta", zone, "SOA-EDIT-API", "INCREASE")
+        records = map(str.split, pdnsutil("list-zone", zone).splitlines())
+        servers = [one[4] for one in records if one[3:4] == ["NS"] and one[0].rstrip(".") == zone]
+        if len(servers) <= 1 and all(one.startswith("ns.") for one in servers):  # else they are somebody's own choice
+            pdnsutil("replace-rrset", zone, "@", "NS", "3600", site.host)
         if zone == site.zone:
             address = site.addresses[0]
             pdnsutil("delete-rrset", zone, "ns", "AAAA" if address.version == 4 else "A")

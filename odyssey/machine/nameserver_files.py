@@ -25,6 +25,8 @@ NEGATIVE_TTL = 5
 """Seconds for which a resolver may remember that a name did not exist (RFC 2308, 4)."""
 OUTSIDE_RATE = 100
 """Questions a second by UDP from one /24 or /56 outside; more are sent to TCP, which no forged sender can use."""
+CONNECTIONS = 100
+"""By TCP and TLS, of one address."""
 _HEAD = "Made by `odysseyctl names setup`, which keeps it once it was changed. Then: systemctl restart"
 
 
@@ -148,6 +150,7 @@ def dnsdist_conf(site: Site, places: Places) -> str:
 setSecurityPollSuffix('')
 setACL({{'0.0.0.0/0', '::/0'}})
 {newline.join(listening)}
+setMaxTCPConnectionsPerClient({CONNECTIONS})
 -- `odysseyctl names check` asks in the name of any client
 setProxyProtocolACL({{'{HERE}/32'}})
 

@@ -15,7 +15,7 @@ from rdmp.checkup import Finding
 from rdmp.texts import named, plural, similar
 
 INSIDE, OUTSIDE = "inside", "outside"
-WRONG = ("missing", "differs", "stale")
+WRONG = ("missing", "differs", "stale", "hidden")
 MOST_CLIENTS = 32
 """Borders and networks in whose name a check of everything asks."""
 HERE = "127.53.0.1"
@@ -27,8 +27,8 @@ Json = Mapping[str, Any]
 class Row:
     """One record set: `wanted` and `found` are its values, None where there is none or nobody knows.
 
-    `state` is ok, missing, differs, stale (ours, and wanted no more), foreign (somebody else's; it stays), changing (a
-    transaction is at it) or unknown (its server could not be read).
+    `state` is ok, missing, differs, stale (ours, and wanted no more), foreign (somebody else's; it stays), hidden (by
+    a foreign NS or DNAME record above it), changing (a transaction is at it) or unknown (its server could not be read).
     """
 
     view: str
@@ -61,14 +61,22 @@ class Question:
 def rows_of(wanted: Mapping[str, Json], views: Mapping[str, Json], ttl: int, changing: Collection[str]) -> list[Row]:
     """Join the documents of odyssey-names with its answer to ``read``; what belongs to one name stands together."""
     found = {f"{view} {key}": one for view, told in views.items() for key, one in told.get("sets", {}).items()}
+    cuts = [key.split(" ") for key in found if key.endswith((" NS", " DNAME"))]
     rows = []
     for key in found.keys() | {key for key in wanted if " " in key}:
         view, name, kind = key.split(" ")
         should, has = wanted.get(key, {}).get("values"), found.get(key)
         state = _state(should, has, ttl) if "sets" in views.get(view, {}) else "unknown"
+        if state == "ok" and any(at == view and _hides(cut, how, name) for at, cut, how in cuts):
+            state = "hidden"
         state = "changing" if state in WRONG and key in changing else state
         rows.append(Row(view, name, kind, state, should, has["values"] if has and has["values"] else None))
     return sorted(rows, key=lambda row: (row.name.endswith(".arpa."), _order(row.name), row.type, row.view))
+
+
+def _hides(cut: str, kind: str, name: str) -> bool:
+    """A delegation takes its own name too (RFC 1034, 4.2.1), a DNAME only those below it (RFC 6672, 2.3)."""
+    return name.endswith(f".{cut}") or (kind == "NS" and name == cut)
 
 
 def _state(wanted: Sequence[str] | None, found: Json | None, ttl: int) -> str:
@@ -90,6 +98,7 @@ def of_view(view: str, rows: Sequence[Row]) -> Iterator[Finding]:
     counts = Counter(row.state for row in own)
     if wrong := [f"{row.name} {row.type} ({row.state})" for row in own if row.state in WRONG]:
         remedy = "odyssey-names sets that right within half a minute, unless something else is wrong"
+        remedy = "remove the foreign NS or DNAME record above it" if counts["hidden"] else remedy
         yield Finding("fault", "records", f"the view {view} is not as decided: {named(wrong)}", remedy)
     elif not counts["unknown"]:
         yield Finding("ok", "records", f"the view {view} has {plural(counts['ok'], 'record set')} as decided")
@@ -145,6 +154,15 @@ def answered(question: Question, told: Json, rows: Sequence[Row]) -> Json:
         "name": question.name, "type": question.type, "client": question.asker.name, "address": question.asker.address,
         "view": told["view"], "rcode": told["rcode"], "values": told["values"], "wanted": wanted,
     }  # fmt: skip
+
+
+def of_told(answer: Json, now: Mapping[str, Json], changing: Collection[str]) -> Iterator[Finding]:
+    """Whether what `answered` gave is what was wanted, where that is still so `now`."""
+    key, wanted = f"{answer['view']} {answer['name']} {answer['type']}", answer["wanted"]
+    steady = key not in changing and now.get(key, {}).get("values") == wanted
+    what = f"{answer['name']} {answer['type']} in the view {answer['view']}"
+    if wanted is not None and steady and list(wanted) != list(answer["values"]):
+        yield Finding("fault", "told", f"{what} is not answered as decided", "odysseyctl names ls shows the zone")
 
 
 def of_keys(chain: Sequence[Finding]) -> Iterator[Finding]:

@@ -50,8 +50,6 @@ class Snapshot:
     `avoid` are hosts and standby nodes that the plan does without, and why; `hidden` are the platforms of which whoever
     asks may not hear; that is `asker`, at the `time` in seconds since 1970. `ill` are the nodes that were not healthy
     at the last look, and why: it counts for hosts that were not asked for their `holdings`.
-
-    `unnamed` are admitted nodes that are about to be withdrawn, and to which the name of their network leads no more.
     """
 
     index: int = 0
@@ -80,7 +78,6 @@ class Snapshot:
     asker: str = ""
     time: float = 0.0
     ill: Mapping[str, str] = field(default_factory=dict)
-    unnamed: frozenset[str] = frozenset()
     _by_network: dict[str, list[NodeState]] = field(init=False, repr=False, compare=False, default_factory=dict)
     _made: dict[str, Network] = field(init=False, repr=False, compare=False, default_factory=dict)
 

@@ -69,6 +69,7 @@ class NodeState:
 
     `weight` is its share of the new connections to the network's service address, beside the weights of the others, and
     `revision` what it was made from. `joined` tells a member of a cluster from a former one of its name; it rises.
+    One that drains may `linger`: for so many seconds after it has left DNS the switches let new connections reach it.
     """
 
     name: str
@@ -86,6 +87,12 @@ class NodeState:
     weight: int = WEIGHT
     revision: int = 1
     joined: int = 0
+    linger: int = 0
+
+    @property
+    def lingers(self) -> bool:
+        """Whether it is withdrawn, and not yet closed."""
+        return self.phase == DRAINING and self.linger > 0
 
     @property
     def key(self) -> str:
@@ -111,6 +118,7 @@ class NodeState:
             weight=document.get("weight", WEIGHT),
             revision=document.get("revision", 1),
             joined=document.get("joined", 0),
+            linger=document.get("linger", 0),
         )
 
     def document(self) -> dict[str, Any]:
@@ -131,4 +139,5 @@ class NodeState:
             **({"weight": self.weight} if self.weight != WEIGHT else {}),
             **({"revision": self.revision} if self.revision != 1 else {}),
             **({"joined": self.joined} if self.joined else {}),
+            **({"linger": self.linger} if self.lingers else {}),
         }

@@ -27,18 +27,18 @@ from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.steps import Outcome, StepRunner
 from odyssey.orchestrator.work import End, Listener, MayHearOf, Work
-from odyssey.planning.goals import Goal, RetireGoal, plan
+from odyssey.planning.goals import CloseGoal, Goal, RetireGoal, plan
 from odyssey.planning.participants import expected
 from odyssey.planning.steps import (
     CopyStep,
     DrainStep,
     FetchStep,
+    LingerStep,
     Plan,
     PlanOptions,
     PlanRefused,
     QuietStep,
     TransactionStep,
-    UnnameStep,
     WatchStep,
 )
 from odyssey.planning.watching import stands
@@ -128,7 +128,7 @@ class Engine:
     def seen(self) -> Snapshot:
         """What is known without asking anybody, for decisions; `reserved` is whatever somebody works on."""
         snapshot = self._view.snapshot({}, self._questions.present(), self._placed())
-        return replace(snapshot, reserved=self.locks.taken(), cut=self.cut, unnamed=self._runner.naming.unnamed())
+        return replace(snapshot, reserved=self.locks.taken(), cut=self.cut)
 
     def gathering(self, state: Snapshot) -> bool:
         """Whether members are missing in `state` that may only not have found this leader yet."""
@@ -244,7 +244,7 @@ class Engine:
         hidden = frozenset(name for name in {**snapshot.platforms, **snapshot.coming} if not work.may_hear_of(name))
         return replace(
             snapshot, avoid=dict(work.avoid), cut=self.cut, hidden=hidden, asker=work.call.subject, time=time.time(),
-            ill=self.ill, reserved=self.locks.taken(but=work.call.id), unnamed=self._runner.naming.unnamed(),
+            ill=self.ill, reserved=self.locks.taken(but=work.call.id),
         )  # fmt: skip
 
     async def _work(self, work: Work) -> Mapping[str, Any]:
@@ -272,7 +272,6 @@ class Engine:
             raise
         finally:
             self._running.pop(call_id, None)
-            self._runner.naming.forget(call_id)
             await self.locks.release(call_id)
             for tell in self.on_end if work.call.transactions else ():
                 tell()
@@ -388,13 +387,10 @@ class Engine:
     async def _steps(self, work: Work, planned: Plan, first: int = 1) -> End:
         for number, step in enumerate(planned.steps, first):
             work.doing = step.title
-            if isinstance(step, DrainStep):
+            if isinstance(step, DrainStep | LingerStep):
                 if step.yields and not work.options.get("atomic"):  # else the way back needs the network as it is
                     return await self._retire(work, step, number + 1)
                 await self._runner.drain(step, work.tell)
-                continue
-            if isinstance(step, UnnameStep):
-                await self._runner.naming.unname(step, work.call.id, work.tell)
                 continue
             if isinstance(step, QuietStep):
                 loud = await self._runner.quiet(step, work.tell)
@@ -426,11 +422,13 @@ class Engine:
                 return End("pending", _error("pending", text, record.id))
         return End()
 
-    async def _retire(self, work: Work, step: DrainStep, number: int) -> End:
+    async def _retire(self, work: Work, step: DrainStep | LingerStep, number: int) -> End:
         """Drain nodes while others may change their network, and retire them from the state as it is then."""
-        names = tuple(name for name, _ in step.nodes)
+        names = step.nodes if isinstance(step, LingerStep) else tuple(name for name, _ in step.nodes)
         node = self._view.state().nodes[names[0]]
-        work.wish = replace(work.wish, goal=lambda _: RetireGoal(node.platform, node.network, names, ""))
+        theirs = node.platform, node.network, names, ""
+        goal = CloseGoal(*theirs, to_the_end=True) if isinstance(step, LingerStep) else RetireGoal(*theirs)
+        work.wish = replace(work.wish, goal=lambda _: goal)
         await self.locks.release(work.call.id, set(map(node_document, names)))
         await self._runner.drain(step, work.tell)
         try:

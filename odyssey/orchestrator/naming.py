@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import uuid
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -18,11 +18,9 @@ import schemas
 from odyssey.config import OrchestratorLimits
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.naming import NAMES, is_controller
-from odyssey.model.state import ADMITTED
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.resync import BATCH, Changes, Expected, differ, explained
 from odyssey.planning.names import ZONES, record_sets
-from odyssey.planning.steps import UnnameStep
 from odyssey.state.store import StoreError
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
@@ -35,6 +33,7 @@ LEFT_OUT_SECONDS = 30.0
 SYNC_SECONDS = 10.0
 """How long it has to check what brings it up to date."""
 RESTART = "where it runs: odysseyctl doctor; a new one: odysseyctl host join names --role names (docs/names.md)"
+_SILENT = "odyssey-names has not voted"
 Json = Mapping[str, Any]
 
 
@@ -49,30 +48,10 @@ class Naming:
         self._halt = halt
         self._loop = asyncio.get_running_loop()
         self._settled = self._loop.time() + limits.start_grace
-        self._unnamed: dict[str, str] = {}  # by node, the call that is about to withdraw it
-        self._expected = Expected(view, lambda state: record_sets(replace(state, unnamed=self.unnamed())))
-        self._one = asyncio.Lock()
+        self._expected = Expected(view, record_sets)
         self._left_out_until = 0.0
         self._why = ""
-        self._degraded = False  # whether PowerDNS has not taken what it was given last
         self._problems: Sequence[Json] = ()
-
-    def unnamed(self) -> frozenset[str]:
-        """Admitted nodes to which the name of their network leads no more.
-
-        Nothing of it is stored: where the withdrawal does not follow, the next comparison names them again.
-        """
-        nodes = self._view.state().nodes if self._unnamed else {}
-        self._unnamed = {
-            name: call for name, call in self._unnamed.items() if name in nodes and nodes[name].phase == ADMITTED
-        }
-        return frozenset(self._unnamed)
-
-    def forget(self, call: str) -> None:
-        """A call has ended."""
-        if call in self._unnamed.values():
-            self._unnamed = {name: other for name, other in self._unnamed.items() if other != call}
-            self._expected.outdate()
 
     def wanted(self) -> Mapping[str, Json]:
         """All documents that it should hold now."""
@@ -82,19 +61,6 @@ class Naming:
     def changing(self) -> frozenset[str]:
         """Keys of those that unfinished transactions change."""
         return explained(NAMES, self._view.unfinished())
-
-    async def unname(self, step: UnnameStep, call: str, progress: Callable[[Json], None]) -> None:
-        """Take nodes out of the name of their network, and wait until caches forget them, if DNS can be told."""
-        self._unnamed |= dict.fromkeys(step.nodes, call)
-        self._expected.outdate()
-        telling = asyncio.create_task(self._look(), name="unname") if self._takes_part() else None
-        if telling is not None:
-            await asyncio.wait([telling], timeout=self._limits.leader_wait)
-        if telling is None or not telling.done() or not telling.result() or self._degraded:
-            progress({"kind": "message", "text": "DNS could not be told, so nobody waits for caches"})
-            return
-        progress({"kind": "watch", "subjects": {"DNS": "caches forget"}, "remaining": step.ttl})
-        await asyncio.sleep(step.ttl)
 
     # In the transactions of others
 
@@ -121,8 +87,8 @@ class Naming:
             self._leave_out(news.reason or "it refuses")
 
     def was_in_the_way(self, record: TxRecord) -> bool:
-        """Whether an aborted transaction would go without it the next time."""
-        return NAMES in record.participants and not self._takes_part()
+        """Whether a transaction was aborted for it. It may be back by the time that the others have tidied up."""
+        return NAMES in record.participants and (_SILENT in (record.reason or "") or not self._takes_part())
 
     def _hasten(self, record: TxRecord) -> None:
         """New nodes are reached once the switches have them; their agents may need longer than all of DNS to keep them.
@@ -138,7 +104,7 @@ class Naming:
     def _wait_no_longer(self, tx: str) -> None:
         entry = self._view.entries.get(tx)
         if entry is not None and entry.record.state == "preparing" and NAMES in self._hub.awaited(tx):
-            why = f"odyssey-names has not voted within {self._limits.leader_wait:g} s ([limits] leader_wait)"
+            why = f"{_SILENT} within {self._limits.leader_wait:g} s ([limits] leader_wait)"
             self._leave_out(why)
             self._hub.abort(tx, why)
             self._hub.drop(NAMES, why)
@@ -163,21 +129,19 @@ class Naming:
 
     async def _look(self) -> bool:
         """Compare, and give it what it lacks; returns whether nothing failed."""
-        async with self._one:
-            try:
-                said = await self.ask("standing", {}, self._limits.leader_wait)
-                self._problems = said["problems"]
-                self._expected.refresh()
-                if said["digest"] != self._expected.digest and self._expected.documents and not self._halt.why():
-                    await self._catch_up()
-            except (RpcError, StoreError) as error:
-                if self._hub.connected(NAMES):
-                    self._leave_out(str(error))
-            except Exception as error:  # the loop must outlive whatever one round meets
-                _log.exception("looking after odyssey-names failed")
-                self._leave_out(f"a fault of odysseyd, see its log: {error!r}")
-            else:
-                return True
+        try:
+            said = await self.ask("standing", {}, self._limits.leader_wait)
+            self._problems = said["problems"]
+            if self.wanted() and said["digest"] != self._expected.digest and not self._halt.why():
+                await self._catch_up()
+        except (RpcError, StoreError) as error:
+            if self._hub.connected(NAMES):
+                self._leave_out(str(error))
+        except Exception as error:  # the loop must outlive whatever one round meets
+            _log.exception("looking after odyssey-names failed")
+            self._leave_out(f"a fault of odysseyd, see its log: {error!r}")
+        else:
+            return True
         return False
 
     async def ask(self, method: str, params: Json, seconds: float) -> Json:
@@ -209,7 +173,7 @@ class Naming:
         ended = await self._hub.execute(record)
         if ended.state != "committed" or not ended.finished:
             raise RpcError("failed", f"it is not up to date: {ended.reason or 'it does not confirm'}")
-        self._why, self._left_out_until, self._degraded = "", 0.0, bool(ended.degraded)
+        self._why, self._left_out_until = "", 0.0
 
     def alarms(self) -> Iterator[Alarm]:
         """What keeps DNS from following. Nodes do not need it, and what it has is still answered."""

@@ -33,10 +33,6 @@ class Expected:
         self.marks: dict[str, str] = {}
         self.digest = schemas.digest({})
 
-    def outdate(self) -> None:
-        """Something has changed that is not in the state."""
-        self._index = -1
-
     def refresh(self) -> None:
         """Follow the state."""
         if self._index == self._view.index:

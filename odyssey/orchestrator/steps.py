@@ -18,7 +18,7 @@ from odyssey.orchestrator.naming import Naming
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.volumes import copy_volumes
 from odyssey.planning.participants import PARTICIPANTS
-from odyssey.planning.steps import CopyStep, DrainStep, FetchStep, QuietStep, TransactionStep
+from odyssey.planning.steps import CopyStep, DrainStep, FetchStep, LingerStep, QuietStep, TransactionStep
 from rdmp.hub import Hub
 from rdmp.participant_core import INTERRUPTED
 from rdmp.records import TxProgress, TxRecord
@@ -55,7 +55,7 @@ class StepRunner:
         self, hub: Hub, questions: Questions, leadership: Leadership, images: Images, couriers: Couriers,
         naming: Naming, drain_poll: float,
     ) -> None:  # fmt: skip
-        self.naming = naming
+        self._naming = naming
         self._images = images
         self._couriers = couriers
         self._hub = hub
@@ -80,7 +80,7 @@ class StepRunner:
                 return Outcome(dataclasses.replace(record, state="aborted", reason=error.message, finished=True))
         preparing = {name: operation["prepare"] or {} for name, operation in step.participants.items()}
         await self._couriers.provide({host: part["start"] for host, part in preparing.items() if "start" in part})
-        record = self.naming.in_or_out(record)
+        record = self._naming.in_or_out(record)
         waiting = dict.fromkeys(record.participants, "waiting")
         progress({"kind": "tx", **told, "state": "preparing", "participants": waiting})
         avoid: dict[str, str] = {}
@@ -91,7 +91,7 @@ class StepRunner:
         def hear(news: TxProgress) -> None:
             if own and news.kind == "created" and loop.time() > stale:
                 loop.call_soon(self.abort, tx_id, "the store was away; it is looked at anew")
-            self.naming.hear(news, record)
+            self._naming.hear(news, record)
             avoid.update(_in_the_way(news, record))
             refusals.extend(_tried(news))
             _tell(news, told, progress)
@@ -109,7 +109,7 @@ class StepRunner:
 
     async def may_succeed(self, record: TxRecord) -> bool:
         """Tell whether an aborted transaction may succeed once more, without a controller or odyssey-names."""
-        spared = self._leadership.was_in_the_way(record) or self.naming.was_in_the_way(record)
+        spared = self._leadership.was_in_the_way(record) or self._naming.was_in_the_way(record)
         return record.state == "aborted" and record.seq > 0 and spared and await self._leadership.over(record)
 
     async def do_without(self, hosts: Mapping[str, str]) -> None:
@@ -144,11 +144,15 @@ class StepRunner:
         told({})
         return await copy_volumes(self._hub, self._questions, step, told, state)
 
-    async def drain(self, step: DrainStep, progress: Progress) -> None:
+    async def drain(self, step: DrainStep | LingerStep, progress: Progress) -> None:
         """Wait until no draining node has an inbound connection, at most `step.timeout` seconds.
 
         A host that does not answer is waited for until the limit: its nodes may still serve.
         """
+        if isinstance(step, LingerStep):
+            progress({"kind": "watch", "subjects": {"DNS": "caches forget"}, "remaining": step.seconds})
+            await asyncio.sleep(step.seconds)
+            return
         loop = asyncio.get_running_loop()
         end = loop.time() + step.timeout
         counts: Mapping[str, Left] = {}

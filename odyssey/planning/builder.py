@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 from odyssey.model.faults import by_path, fault, network_path
 from odyssey.model.ipam import address6_of
 from odyssey.model.naming import (
-    NAMES,
     homes_document,
     mac_of,
     network_document,
@@ -27,7 +26,7 @@ from odyssey.model.state import ADMITTED, DRAINING, RUN, NetworkState, NodeState
 from odyssey.model.thresholds import Hold
 from odyssey.planning.balance import balanced, balanced_with
 from odyssey.planning.documents import neighbours, reachable, service_intent
-from odyssey.planning.names import cache_notes, is_cached, named_nodes
+from odyssey.planning.names import cache_notes
 from odyssey.planning.operations import Draft, listed
 from odyssey.planning.participants import PARTICIPANTS
 from odyssey.planning.steps import (
@@ -35,6 +34,7 @@ from odyssey.planning.steps import (
     DrainStep,
     Fetch,
     FetchStep,
+    LingerStep,
     Plan,
     PlanOptions,
     PlanRefused,
@@ -42,7 +42,6 @@ from odyssey.planning.steps import (
     Sequel,
     Step,
     TransactionStep,
-    UnnameStep,
     WatchStep,
 )
 from odyssey.planning.summary import closed, crowded, difference, shown
@@ -149,22 +148,6 @@ class Builder:
         self._transactions += 1
         self.now = after
 
-    def unname(self, nodes: Sequence[NodeState]) -> None:
-        """Append the pause in which caches of DNS forget nodes that are about to be withdrawn.
-
-        There is none for the last nodes of a network: their clients have nowhere else to go.
-        """
-        names = {node.name for node in nodes}
-        leaving: list[str] = []
-        for key in sorted({node.key for node in nodes}):
-            named = [node.name for node in named_nodes(self.now, key)]
-            if is_cached(self.now, self.network(key)) and not names.issuperset(named):
-                leaving += filter(names.__contains__, named)
-        if leaving and self.now.reachable(NAMES):
-            assert self.now.inventory is not None and self.now.inventory.zones is not None
-            self._steps.append(UnnameStep(tuple(leaving), self.now.inventory.zones.ttl))
-            self.now = replace(self.now, unnamed=self.now.unnamed.union(leaving))
-
     def drain(self, nodes: Iterable[NodeState], *, yields: bool = False) -> None:
         """Append the wait for the connections of draining nodes."""
         draining = list(nodes)
@@ -176,8 +159,8 @@ class Builder:
         """Let hosts get images before anything else: all at once, and where one cannot, nothing has changed yet."""
         self._fetches |= dict.fromkeys(one for one in images if one is not None)
 
-    def wait(self, step: QuietStep | WatchStep | CopyStep) -> None:
-        """Append the wait for a switch that shall carry nothing, for rollouts, or for a copy."""
+    def wait(self, step: QuietStep | WatchStep | CopyStep | LingerStep) -> None:
+        """Append the wait for a switch that shall carry nothing, for rollouts, for a copy, or for caches."""
         self._steps.append(step)
 
     def recount(self, draft: Draft, keys: Iterable[str], homes: Mapping[str, Mapping[str, str]] | None = None) -> None:
@@ -251,7 +234,7 @@ class Builder:
             draft.wait(network.control["timeout"] if network.control is not None else 0)
             for node in wanted:
                 if node.name not in starting and self.reachable(node):  # a new one gets it with its specification
-                    leaves = node.phase == DRAINING
+                    leaves = node.phase == DRAINING and not node.lingers
                     draft.file(node.host, node.name, neighbours(node.name, self.revision, shared, draining=leaves))
 
     def users(self, keys: Iterable[str]) -> set[str]:

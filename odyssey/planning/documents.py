@@ -25,7 +25,7 @@ def whole_intent(snapshot: Snapshot) -> dict[str, Mapping[str, Any]]:
     for platform in snapshot.platforms.values():
         documents |= intent(platform, snapshot)
     for node in snapshot.nodes.values():
-        documents[binding_document(node.name)] = binding(node, node.phase)
+        documents[binding_document(node.name)] = binding(node, ADMITTED if node.lingers else node.phase)
     return documents
 
 

@@ -8,12 +8,12 @@ They are the documents of odyssey-names (schema ``names-operation``): ``zones``,
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any
 
 from odyssey.model.inventory import Inventory, Zones
-from odyssey.model.naming import HOSTS, SWITCHES, full_key
+from odyssey.model.naming import HOSTS, NAMES, SWITCHES, full_key
 from odyssey.model.platform import Network, Platform
 from odyssey.model.records import INSIDE, OUTSIDE
 from odyssey.model.snapshot import Snapshot
@@ -24,6 +24,8 @@ MOST_ADDRESSES = 1000
 """Of one family under one name. Both families follow an SRV record, and a message ends at 65,535 bytes."""
 MOST_TARGETS = 100
 """Nodes that SRV records name one by one: each takes up to 700 bytes of the answer, with its signed addresses."""
+ROUNDING = 1
+"""Seconds that a cache may keep a record beyond its TTL, for it counts whole ones."""
 
 Documents = dict[str, Mapping[str, Any]]
 _Address = IPv4Address | IPv6Address
@@ -60,9 +62,17 @@ def touched_sets(changes: Iterable[str], before: Snapshot, after: Snapshot) -> t
     return _sets(_records(before, zones, networks, nodes)), _sets(_records(after, zones, networks, nodes))
 
 
-def named_nodes(snapshot: Snapshot, key: str) -> list[NodeState]:
-    """The nodes to which the name of a network leads."""
-    return [node for node in snapshot.admitted(key) if node.weight and node.name not in snapshot.unnamed]
+def linger(snapshot: Snapshot, node: NodeState, leaving: Container[str]) -> int:
+    """Seconds for which a node that is withdrawn with those that are `leaving` takes new connections.
+
+    None for one that serves nobody, where DNS cannot be told, and for the last ones: nobody could go elsewhere.
+    """
+    network, zones = snapshot.network(node.key), snapshot.inventory and snapshot.inventory.zones
+    if not zones or network is None or not is_cached(snapshot, network) or not snapshot.reachable(NAMES):
+        return 0
+    serves = snapshot.reachable(node.host) and snapshot.sick(node) is None
+    others = any(one.name not in leaving for one in snapshot.admitted(node.key))
+    return zones.ttl + ROUNDING if serves and others else 0
 
 
 def is_cached(snapshot: Snapshot, network: Network) -> bool:
@@ -81,8 +91,8 @@ def cache_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
         old, new = before.network(key), after.network(key)
         if new is not None and is_cached(after, new) and not (old is not None and is_cached(before, old)):
             yield (
-                f"{key} is exposed without a service address, so each withdrawal waits {zones.ttl} s (names.ttl) for"
-                ' caches of DNS; with "service" none does'
+                f"{key} is exposed without a service address, so each node that leaves waits {zones.ttl + ROUNDING} s"
+                ' for caches of DNS (names.ttl); with "service" none does'
             )
 
 
@@ -108,7 +118,7 @@ def _of_network(snapshot: Snapshot, zones: Zones, network: Network) -> Iterator[
     if network.service is not None:
         addresses = network.service.address, network.service.address6
         yield from _both_ways(name, addresses, zones)
-    elif nodes := named_nodes(snapshot, network.key)[:MOST_ADDRESSES]:
+    elif nodes := [node for node in snapshot.admitted(network.key) if node.weight][:MOST_ADDRESSES]:
         addresses = [address for node in nodes for address in (node.address, node.address6)]
         targets = [f"{node.name}.{zones.forward}" for node in nodes] if len(nodes) <= MOST_TARGETS else targets
         yield from _forward(INSIDE, name, addresses)

@@ -15,9 +15,10 @@ from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NodeState
 from odyssey.planning.builder import Builder, new_node, store_node, titled
 from odyssey.planning.documents import DARK, binding, neighbours, node_spec, reachable
 from odyssey.planning.images import Image, resolve_image
+from odyssey.planning.names import linger
 from odyssey.planning.operations import ADD, RETIRE, WITHDRAW, Draft
 from odyssey.planning.placement import Allocator
-from odyssey.planning.steps import CopyStep, Fetch, PlanRefused
+from odyssey.planning.steps import CopyStep, Fetch, LingerStep, PlanRefused
 from odyssey.planning.targets import Target, fresh
 from odyssey.planning.tasks import run_tasks
 from odyssey.planning.volumes import find_home
@@ -68,17 +69,35 @@ def shrink(builder: Builder, groups: Iterable[Sequence[Network]], target_of: Tar
     """
     for networks in groups:
         gone = withdraw(builder, [node for network in networks for node in target_of(network).withdraw])
-        builder.drain(gone)
+        drain(builder, gone)
         retire(builder, gone)
 
 
 def withdraw(builder: Builder, nodes: Sequence[NodeState]) -> list[NodeState]:
     """Let nodes drain; returns those of them that can be retired, because their hosts are there."""
-    builder.unname(nodes)
     for batch in builder.batches(nodes):
         turn(builder, batch, DRAINING)
     builder.notes += [f"{one.name} is retired when {one.host} is back" for one in nodes if not builder.reachable(one)]
     return [builder.now.nodes[node.name] for node in nodes if builder.reachable(node)]
+
+
+def drain(builder: Builder, nodes: Sequence[NodeState], *, yields: bool = False) -> None:
+    """Append the wait for the connections of withdrawn nodes; for those that linger it begins when they are closed."""
+    if lingering := [one for node in nodes if (one := builder.now.nodes[node.name]).lingers]:
+        builder.wait(LingerStep(tuple(node.name for node in nodes), max(node.linger for node in lingering), yields))
+        close(builder, lingering)
+    builder.drain(nodes, yields=yields)
+
+
+def close(builder: Builder, nodes: Sequence[NodeState]) -> None:
+    """Let nothing new reach nodes that linger, and tell them."""
+    for batch in builder.batches(nodes):
+        draft = Draft(titled("close", batch), WITHDRAW)
+        for node in batch:
+            store_node(draft, replace(node, linger=0))
+            draft.intend("withdraw", binding_document(node.name), binding(node, DRAINING))
+        builder.write_files(draft, (), {node.name for node in batch})
+        builder.add(draft)
 
 
 def settle(builder: Builder, keys: Iterable[str], names: Container[str] | None = None) -> None:
@@ -88,7 +107,7 @@ def settle(builder: Builder, keys: Iterable[str], names: Container[str] | None =
     """
     draining = (node for key in keys for node in builder.now.draining(key))
     left = [node for node in draining if builder.reachable(node) and (names is None or node.name in names)]
-    builder.drain(left)
+    drain(builder, left)
     retire(builder, left)
 
 
@@ -173,24 +192,25 @@ def _replace(builder: Builder, sick: Sequence[NodeState]) -> None:
 def turn(builder: Builder, nodes: Sequence[NodeState], phase: str, *, tell: bool = True) -> None:
     """Let nodes that stand be admitted, or drain; those that drain are told, unless they hear nothing any more."""
     builder.add(turning(builder, nodes, phase, tell=tell))
-    if builder.now.unnamed:  # a later node may have the same name
-        builder.now = replace(builder.now, unnamed=builder.now.unnamed.difference(node.name for node in nodes))
 
 
 def turning(builder: Builder, nodes: Sequence[NodeState], phase: str, *, tell: bool = True) -> Draft:
     """The transaction of `turn`, for whoever has more to put into it."""
     verb, order, stage, topic = _TURNS[phase]
     draft = Draft(titled(verb, nodes), order)
+    names = {node.name for node in nodes}
     for node in nodes:
-        store_node(draft, replace(node, phase=phase))
-        draft.intend(stage, binding_document(node.name), binding(node, phase))
+        seconds = linger(builder.now, node, names) if phase == DRAINING and tell else 0
+        store_node(draft, replace(node, phase=phase, linger=seconds))
+        if not seconds:
+            draft.intend(stage, binding_document(node.name), binding(node, phase))
         if phase == ADMITTED:
             draft.admit(node.host, node.name)  # its agent looks whether it is healthy before it votes
         draft.event(topic, **builder.told(node))
     keys = {node.key for node in nodes}
     builder.recount(draft, keys)
     builder.serve(draft, stage)
-    leaving = {node.name for node in nodes} if phase == DRAINING and tell else set()
+    leaving = names if phase == DRAINING and tell else set()
     builder.write_files(draft, builder.users(keys), leaving)
     return draft
 

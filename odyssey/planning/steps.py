@@ -7,8 +7,6 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from odyssey.model.naming import node_document
-from rdmp.texts import named
 from schemas import Fault
 
 
@@ -123,25 +121,21 @@ class DrainStep:
 
 
 @dataclass(frozen=True, slots=True)
-class UnnameStep:
-    """Take nodes out of the name of their network, and let them serve `ttl` seconds more: caches lead to them."""
+class LingerStep:
+    """Wait `seconds` before withdrawn nodes are closed: caches of DNS still lead to them. It `yields` as a drain."""
 
     nodes: tuple[str, ...]
-    ttl: int
+    seconds: int
+    yields: bool = False
 
     @property
     def title(self) -> str:
         """What the step does."""
-        return f"take {named(self.nodes)} out of DNS"
-
-    @property
-    def locks(self) -> frozenset[str]:
-        """What it needs for itself."""
-        return frozenset(map(node_document, self.nodes))
+        return f"wait until DNS has forgotten {', '.join(self.nodes)}"
 
     def summary(self) -> dict[str, Any]:
         """The step as JSON."""
-        return {"kind": "unname", "title": self.title, "nodes": list(self.nodes), "ttl": self.ttl}
+        return {"kind": "linger", "title": self.title, "nodes": list(self.nodes), "seconds": self.seconds}
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,7 +255,7 @@ class CopyStep:
         }  # fmt: skip
 
 
-Step = TransactionStep | DrainStep | UnnameStep | QuietStep | WatchStep | FetchStep | CopyStep
+Step = TransactionStep | DrainStep | LingerStep | QuietStep | WatchStep | FetchStep | CopyStep
 """What a plan is made of."""
 
 
@@ -301,9 +295,9 @@ class Plan:
     afterwards: tuple[Sequel, ...] = ()
 
     def ahead(self) -> Plan | None:
-        """The first steps, where they change no state and take long: they need only locks of their own."""
+        """The first steps, where they change no state and may take hours: they need only locks of their own."""
         for number, step in enumerate(self.steps, 1):
-            if isinstance(step, CopyStep | UnnameStep):
+            if isinstance(step, CopyStep):
                 return replace(self, steps=self.steps[:number], locks=step.locks)
             if not isinstance(step, FetchStep):
                 break

@@ -72,6 +72,8 @@ async def test_the_keeper_mends_what_is_ours_and_leaves_what_is_foreign(servers:
     servers.pdnsutil("delete-rrset", ZONE, "a", "A")
     servers.pdnsutil("add-record", ZONE, "b", "A", "5", "10.6.6.6")
     await until(lambda: (servers.told("a"), servers.told("b")) == (["10.0.0.1"], ["10.0.0.2"]))
+    await keeping.give({"zones": {"inside": ["slip.example.net."], "outside": [], "ttl": 5}})
+    assert servers.told("a") == ["10.0.0.1"]
     await keeping.give({"zones": {"inside": [], "outside": []}})
     assert (servers.told("a"), servers.told("printer")) == ([], ["10.0.0.9"])
     assert [one["sets"] for topic, one in keeping.events if topic == "names.foreign"] == [[f"printer.{ZONE}. A"]]
@@ -121,6 +123,15 @@ async def test_a_server_that_is_away_holds_up_nothing_and_follows(servers: Serve
             servers.start("pdns-inside")
         os.kill(servers.pids["pdns-inside"], signal.SIGCONT)
         await until(lambda: (servers.told("a"), servers.told("b")) == ([], ["10.0.0.3"]))
+
+
+async def test_a_zone_without_its_server_is_told_and_setup_mends_it(servers: Servers, keeping: Keeping) -> None:
+    problems = keeping.participant.keepers[0].problems
+    for name, kind in (("ns", "A"), ("@", "NS")):
+        servers.pdnsutil("delete-rrset", ZONE, name, kind)
+        await until(problems)
+        servers.set_up()
+        await until(lambda: not problems())
 
 
 def test_setup_keeps_its_keys_also_where_one_view_is_lost(servers: Servers) -> None:
@@ -216,17 +227,15 @@ async def test_one_that_hangs_is_done_without(shop: Orchestra, servers: Servers,
     await until(lambda: len(servers.told("app.shop")) == 4)
 
 
-async def test_a_node_leaves_its_name_first_and_is_back_if_odysseyd_ends(shop: Orchestra, servers: Servers) -> None:
-    shop.members["controller"].gates["prepare"] = gate = asyncio.Event()
+async def test_whoever_scales_while_a_node_lingers_has_the_last_word(shop: Orchestra, servers: Servers) -> None:
+    bindings = shop.members["controller"].documents
     scaling = asyncio.create_task(scale(shop, 1))
     await until(lambda: len(servers.told("app.shop", client=STRANGER)) == 1)
-    assert servers.told("shop-app-2"), "it is still admitted"
-    await shop.stop()
-    scaling.cancel()
-    await asyncio.gather(scaling, return_exceptions=True)
-    gate.set()
-    await shop.start()
-    await until(lambda: len(servers.told("app.shop", client=STRANGER)) == 2)
+    await scale(shop, 4)
+    steps = [step["title"] for step in (await scaling)["plan"]["steps"]]
+    assert steps[:3] == ["withdraw shop-app-2", "wait until DNS has forgotten shop-app-2", "close shop-app-2"]
+    assert len(servers.told("app.shop")) == 4
+    assert bindings.get("binding/shop-app-2", {"phase": "standby"})["phase"] != "draining"
 
 
 async def test_check_tells_each_client_its_own_and_finds_what_is_wrong(shop: Orchestra, servers: Servers) -> None:
@@ -238,6 +247,10 @@ async def test_check_tells_each_client_its_own_and_finds_what_is_wrong(shop: Orc
     for client, view, rcode in (("shop/app", "inside", "NOERROR"), ("edge", "outside", "NXDOMAIN")):
         (answer,) = (await shop.ask("names.check", **{"name": "db.shop", "from": client}))["answers"]
         assert (answer["view"], answer["rcode"], answer["values"]) == (view, rcode, answer["wanted"] or [])
+    servers.pdnsutil("add-record", ZONE, "shop", "NS", "ns.example.org")
+    assert "(hidden)" in (await faults())[0]
+    assert "is not answered as decided" in str(await faults(name="app.shop"))
+    servers.pdnsutil("delete-rrset", ZONE, "shop", "NS")
     servers.pdnsutil("delete-rrset", ZONE, "db.shop", "A")
     assert f"db.shop.{ZONE}. A (missing)" in (await faults(name="db.shop"))[0]
     servers.pdnsutil("add-zone-key", ZONE, "ksk", "active", "ecdsa256", view="outside")

@@ -8,7 +8,7 @@ from odyssey.planning.goals.homes import HomeGoal
 from odyssey.planning.goals.hosts import FenceGoal, HostGoal, LoseHostGoal, ReleaseGoal
 from odyssey.planning.goals.inventory import InventoryGoal
 from odyssey.planning.goals.maintenance import MaintenanceGoal
-from odyssey.planning.goals.moves import AdmitGoal, RetireGoal, StartGoal, TaskGoal, TellGoal, WithdrawGoal
+from odyssey.planning.goals.moves import AdmitGoal, CloseGoal, RetireGoal, StartGoal, TaskGoal, TellGoal, WithdrawGoal
 from odyssey.planning.goals.nodes import AutoGoal, CountGoal, EnsureAbsent, EnsureNodes, ScaleGoal, WeighGoal
 from odyssey.planning.goals.platform import ApplyGoal, RemovePlatformGoal
 from odyssey.planning.goals.rollouts import RestartGoal, RevisionGoal, RolloutGoal
@@ -20,6 +20,7 @@ __all__ = [
     "AdmitGoal",
     "ApplyGoal",
     "AutoGoal",
+    "CloseGoal",
     "CountGoal",
     "EnsureAbsent",
     "EnsureNodes",

@@ -20,7 +20,7 @@ from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from odyssey.planning.builder import Builder
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.goals.nodes import EnsureNodes, NetworkGoal
-from odyssey.planning.nodes import retire, start, turn
+from odyssey.planning.nodes import drain, retire, start, turn
 from odyssey.planning.operations import ADD, Draft
 from odyssey.planning.placement import Allocator
 from odyssey.planning.steps import CopyStep, PlanRefused
@@ -120,14 +120,13 @@ class HomeGoal(NetworkGoal):
         node = builder.now.nodes.get(self.node)
         if node is not None:
             if node.phase == ADMITTED:
-                builder.unname([node])
                 turn(builder, [node], DRAINING)
                 builder.notes.append(
                     f"the gap: {self.node} takes no new connection while it drains (at most {network.drain_timeout:g}"
                     " s, drain.timeout) and stops, both hosts read its volumes once to compare them, and it starts"
                 )
             if node.phase != STANDBY:
-                builder.drain([node])
+                drain(builder, [node])
             retire(builder, [builder.now.nodes[self.node]])
         if self.node in builder.now.networks[network.key].returning and self.wanted(builder.now):
             return ADMITTED

@@ -15,7 +15,7 @@ from odyssey.model.platform import Network
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NodeState
 from odyssey.planning.builder import Builder, titled
 from odyssey.planning.goals.nodes import NetworkGoal
-from odyssey.planning.nodes import retire, start, turn
+from odyssey.planning.nodes import close, drain, retire, start, turn
 from odyssey.planning.operations import ADD, Draft
 from odyssey.planning.placement import Allocator
 from odyssey.planning.tasks import run_tasks
@@ -102,9 +102,24 @@ class WithdrawGoal(MoveGoal):
 
     def plan(self, builder: Builder) -> Iterable[str]:
         if nodes := self.standing(builder, ADMITTED):
-            builder.unname(() if self.ill else nodes)
             turn(builder, nodes, DRAINING, tell=not self.ill)
         return self.users(builder)
+
+
+@dataclass(frozen=True)
+class CloseGoal(MoveGoal):
+    """These nodes, which were withdrawn, linger no more; with `to_the_end` they also drain, and are gone."""
+
+    kind = "close"
+    to_the_end: bool = False
+
+    def plan(self, builder: Builder) -> Iterable[str]:
+        nodes = self.standing(builder, DRAINING)
+        close(builder, [node for node in nodes if node.lingers])
+        if leaving := [node for node in nodes if self.to_the_end and builder.reachable(node)]:
+            drain(builder, leaving, yields=True)
+            retire(builder, leaving)
+        return ()
 
 
 @dataclass(frozen=True)

@@ -17,7 +17,7 @@ from odyssey.model.thresholds import Hold
 from odyssey.planning.builder import Builder, store_node
 from odyssey.planning.counts import carriers, sequels
 from odyssey.planning.goals.goal import Goal
-from odyssey.planning.nodes import grow, retire, settle, turning, withdraw
+from odyssey.planning.nodes import drain, grow, retire, settle, turning, withdraw
 from odyssey.planning.operations import ADD, Draft
 from odyssey.planning.steps import PlanRefused
 from odyssey.planning.targets import Target, to_count, with_nodes, without_nodes
@@ -98,7 +98,7 @@ class ResizeGoal(NetworkGoal):
         if not grows:
             mine = (node for node in builder.now.draining(key) if node_document(node.name) not in builder.now.reserved)
             leaving = list(filter(builder.reachable, mine))
-            builder.drain(leaving, yields=True)
+            drain(builder, leaving, yields=True)
             retire(builder, leaving)
         if (served := len(builder.now.admitted(key))) < count:
             builder.notes.append(f"{key} has {served} of {count} nodes then; odysseyctl explain {key} tells why")

@@ -13,12 +13,13 @@ from hypothesis import strategies as st
 import schemas
 from odyssey.deciding.decide import decide
 from odyssey.planning import names
-from odyssey.planning.goals import ScaleGoal, WithdrawGoal, plan
+from odyssey.planning.documents import whole_intent
+from odyssey.planning.goals import CloseGoal, ScaleGoal, WithdrawGoal, plan
 from odyssey.planning.names import record_sets
-from odyssey.planning.steps import TransactionStep, UnnameStep
+from odyssey.planning.steps import LingerStep, TransactionStep
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning import wishes
-from tests.unit.planning.worlds import Json, World, inventory, network, platform, refusal, service, snapshot
+from tests.unit.planning.worlds import Json, World, inventory, network, platform, refusal, service, snapshot, titles
 
 ZONES = {"zone": "z.test", "reverse": ["1.10.in-addr.arpa", "2.0.192.in-addr.arpa", "0.0.d.f.ip6.arpa"]}
 HTTP = {"ports": [{"protocol": "tcp", "port": 80, "name": "http"}]}
@@ -126,22 +127,32 @@ def test_names_go_with_the_neighbours_and_lock_nothing() -> None:
 
 def test_where_it_is_away_the_plan_says_so_and_waits_for_no_cache() -> None:
     made = plan(world_of(there=False, app=network(1, count=2, **EXPOSED)).state, ScaleGoal("shop", "app", 1))
-    assert made.steps[0].title == "withdraw shop-app-2"
+    assert titles(made.steps) == ["withdraw shop-app-2", "drain shop-app-2", "retire shop-app-2"]
     assert "odyssey-names is not there; it is brought up to date when it is back" in made.notes
 
 
-def test_customers_with_a_cache_get_their_ttl_while_only_the_node_is_held() -> None:
+def test_a_node_leaves_name_and_count_at_once_and_is_closed_a_ttl_later() -> None:
     world = world_of(app=network(1, count=3, **EXPOSED))
-    made = plan(world.state, ScaleGoal("shop", "app", 2))
-    ahead = made.ahead()
-    assert ahead is not None and ahead.steps == (UnnameStep(("shop-app-3",), 5),)
-    assert ahead.locks == {"node/shop-app-3"}
-    world.state = replace(world.state, unnamed=frozenset({"shop-app-3"}))
-    assert told(world, "outside app.shop A") == addresses(world, 1, 2)
-    assert plan(world.state, ScaleGoal("shop", "app", 2)).steps == made.steps[1:]
+    first, pause, close, *rest = plan(world.state, ScaleGoal("shop", "app", 2)).steps
+    assert (pause, close.title) == (LingerStep(("shop-app-3",), 6, yields=True), "close shop-app-3")
+    world.carry_out(first)
+    assert (told(world, "outside app.shop A"), world.state.networks["shop/app"].count) == (addresses(world, 1, 2), 2)
+    assert world.intent["binding/shop-app-3"] == whole_intent(world.state)["binding/shop-app-3"]
+    assert world.intent["binding/shop-app-3"]["phase"] == "admitted"
+    assert "draining" not in world.files["shop-app-3"]
+    again = plan(world.state, CloseGoal("shop", "app", ("shop-app-3",), "", to_the_end=True))
+    assert titles(again.steps) == titles((close, *rest))
+    world.carry_out(close)
+    assert world.intent["binding/shop-app-3"]["phase"] == "draining" and world.files["shop-app-3"]["draining"]
+
+
+def test_a_node_that_lingers_is_closed_by_whoever_finds_it_and_retired_no_sooner() -> None:
+    world = world_of(app=network(1, count=3, **EXPOSED))
+    world.carry_out(plan(world.state, ScaleGoal("shop", "app", 2)).steps[0])
     outlook = Cluster(world).look()
-    held = replace(outlook.state, reserved=ahead.locks, unnamed=world.state.unnamed)
-    assert decide(replace(outlook, state=held)).goals == (), "the count is still 3, and nobody takes its place"
+    outlook = replace(outlook, left={"shop-app-3": 0}, since={"shop-app-3": outlook.now})
+    assert decide(replace(outlook, now=outlook.now + 5)).goals == ()
+    assert [one.goal.kind for one in decide(replace(outlook, now=outlook.now + 6)).goals] == ["close"]
 
 
 @pytest.mark.parametrize(
@@ -154,7 +165,9 @@ def test_customers_with_a_cache_get_their_ttl_while_only_the_node_is_held() -> N
     ],
 )
 def test_nobody_waits_for_caches_in_vain(more: Json, goal: ScaleGoal) -> None:
-    assert plan(world_of(app=network(1, count=2, **more)).state, goal).ahead() is None
+    world = world_of(app=network(1, count=2, **more))
+    world.carry_out(plan(world.state, goal).steps[0])
+    assert {node.lingers for node in world.state.draining("shop/app")} == {False}
 
 
 def test_a_service_address_is_recommended_once() -> None:

@@ -23,17 +23,16 @@ from odyssey.model.naming import CONTROLLER, NAMES
 from odyssey.model.profiles import PROFILES
 from odyssey.planning.documents import neighbours, reachable, whole_intent
 from odyssey.planning.goals import Goal, StartGoal, plan
-from odyssey.planning.names import record_sets
 from odyssey.planning.steps import (
     CopyStep,
     DrainStep,
     FetchStep,
+    LingerStep,
     Plan,
     PlanOptions,
     PlanRefused,
     QuietStep,
     Step,
-    UnnameStep,
     WatchStep,
 )
 from odyssey.planning.targets import fresh, names_of
@@ -199,10 +198,7 @@ class World:
                 assert node in self.containers[host]
                 assert self.state.nodes[node].phase == "draining"
             return
-        if isinstance(step, UnnameStep):
-            self.names = record_sets(replace(self.state, unnamed=frozenset(step.nodes)))
-            return
-        if isinstance(step, WatchStep | FetchStep | CopyStep):
+        if isinstance(step, WatchStep | FetchStep | CopyStep | LingerStep):
             return  # others do it
         assert len(step.nodes) == len(set(step.nodes)), "a node is named twice"
         assert not self.state.reserved.intersection(step.objects)
