@@ -75,20 +75,21 @@ class Client:
                 return Reply(answer, tls.version() or "", tls.getpeercert(binary_form=True) or b"")
         except (OSError, EOFError, dns.exception.DNSException) as error:
             where = f"{self.server[0]} port {self.server[1]}"
-            raise NoAnswer(f"dnsdist ({where}) gives no answer to {name} {kind}: {error}") from error
+            silent = isinstance(error, TimeoutError | dns.exception.Timeout)
+            why = f"nothing within {SECONDS:g} s" if silent else error
+            raise NoAnswer(f"dnsdist gives no answer ({where}): {why}") from error
 
     def explain(self, client: str, name: str, kind: str, zone: str | None) -> Mapping[str, Any]:
         """The answer as the schema ``names-answers`` has it for ``ask``; `zone` is ours around the name, if any."""
         reply = self.ask(client, name, kind)
         message = reply.message
-        views = (one.to_wire() or b"" for one in message.options if one.otype == dns.edns.OptionType.NSID)
         sets = [one for one in message.answer if one.rdtype != RdataType.RRSIG]
         chain = [of_tls(reply, time.time())]
         if zone is not None and message.rcode() in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
             chain += self._chain(client, zone, message)
         return {
             "rcode": dns.rcode.to_text(message.rcode()), "values": sorted(str(it) for one in sets for it in one),
-            "view": next(views, b"").decode(errors="replace") if zone is not None else "",
+            "view": view_of(message) if zone is not None else "",
             "chain": [one.to_json() for one in chain],
         }  # fmt: skip
 
@@ -104,6 +105,21 @@ class Client:
         yield replace(of_anchor(keys, parent), subject=f"{zone} {sorted(map(dns.dnssec.key_id, keys))}")
         yield of_signatures("key", told, keys)
         yield of_signatures("answer", answer, keys)
+
+
+def view_of(answer: dns.message.Message) -> str:
+    """The view that gave an answer; empty if none did."""
+    told = (one.to_wire() or b"" for one in answer.options if one.otype == dns.edns.OptionType.NSID)
+    return next(told, b"").decode(errors="replace")
+
+
+def is_served_at(address: str) -> bool:
+    """Whether an address is one of this machine, and DNS is answered there. Blocks."""
+    try:
+        socket.create_connection((address, 53), SECONDS, (address, 0)).close()
+    except OSError:
+        return False
+    return True
 
 
 def _proxy_header(client: str) -> bytes:

@@ -15,6 +15,7 @@ from names.zones import SETUP, VIEWS
 from rdmp import daemon
 from rdmp.certificates import tell_ready
 from rdmp.checkup import REACH_SECONDS, Finding
+from rdmp.journal import JournalUnusableError
 
 _log = logging.getLogger("odyssey-names")
 
@@ -39,9 +40,13 @@ async def run(config: Config) -> None:
         async def keep() -> None:
             await participant.restored.wait()
             tell_ready(_log, f"{member.identity} keeps the zones", member.files)
-            await asyncio.gather(*(one.keep(config.look_seconds, config.verify_seconds) for one in participant.keepers))
+            await participant.keep(config.look_seconds, config.verify_seconds)
 
-        await member.serve(participant, keep())
+        try:
+            await member.serve(participant, keep())
+        except JournalUnusableError as error:  # unlike those of others, this one holds nothing that is not elsewhere
+            remedy = f"rm {config.state_dir}/journal.sqlite*, and odysseyd tells it all again"
+            raise JournalUnusableError(f"{str(error).partition('; ')[0]}; {remedy}") from error
 
 
 async def examine(config: Config) -> list[Finding]:

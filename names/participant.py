@@ -9,7 +9,8 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 import schemas
-from names.client import Client, NoAnswer
+from names.client import Client, NoAnswer, is_served_at
+from names.front import Front
 from names.keeper import Keeper, Publish
 from names.powerdns import PowerDns, PowerDnsError
 from names.zones import ZONES, Json, is_frame
@@ -34,6 +35,7 @@ class NamesParticipant(Participant):
     def __init__(self, servers: Sequence[PowerDns], client: Client, publish: Publish, stage_seconds: float) -> None:
         self._documents: dict[str, Json] = {}
         self.keepers = [Keeper(server, self._documents, publish) for server in servers]
+        self._front = Front(client, self._documents)
         self.restored = asyncio.Event()
         self._client = client
         self._stage_seconds = stage_seconds
@@ -42,6 +44,11 @@ class NamesParticipant(Participant):
         self._digest: str | None = None
         self._revision = 0
         self._reading = asyncio.Lock()
+
+    async def keep(self, look_seconds: float, verify_seconds: float) -> None:
+        """Look after both views and dnsdist, until cancelled."""
+        keeping = (keeper.keep(look_seconds, verify_seconds) for keeper in self.keepers)
+        await asyncio.gather(*keeping, self._front.watch(look_seconds))
 
     async def restore(self, state: Mapping[str, Json], in_doubt: Sequence[Transaction]) -> None:
         self._fold(state)
@@ -105,6 +112,8 @@ class NamesParticipant(Participant):
                 return {}
             case "marks":
                 return {"marks": dict(self._marks), "open": sorted(self._open)}
+            case "serves":
+                return {"serves": await asyncio.to_thread(is_served_at, params["address"])}
             case "read":
                 async with self._reading:
                     views = await asyncio.gather(*(self._read(keeper) for keeper in self.keepers))
@@ -118,6 +127,7 @@ class NamesParticipant(Participant):
     def _standing(self) -> Json:
         self._digest = self._digest or schemas.digest(self._marks)
         problems = {one: keeper.server.view for keeper in reversed(self.keepers) for one in keeper.problems()}
+        problems = problems or dict.fromkeys(self._front.problems, "inside")  # else it may only follow from those
         return {"digest": self._digest, "problems": [{"view": view, **asdict(one)} for one, view in problems.items()]}
 
     async def _read(self, keeper: Keeper) -> Json:

@@ -84,7 +84,7 @@ class PowerDns:
 
     def _request(self, method: str, path: str, body: Any, parse: Callable[[Any], T]) -> T:
         who, unit = f"PowerDNS of the view {self.view}", f"pdns@odyssey-{self.view}"
-        look = f"on the name server: journalctl -u {unit}; systemctl restart {unit}"
+        look = f"on the name server: odysseyctl doctor; journalctl -u {unit}; systemctl restart {unit}"
         headers = {"X-API-Key": self._key(), "Content-Type": "application/json"}
         connection = http.client.HTTPConnection(*self._address, timeout=self._seconds)
         try:

@@ -53,7 +53,7 @@ class Servers:
 
     def set_up(self, cluster: str = "lab", **changes: Any) -> Trust:
         server = NameServer(replace(self.site, **changes), cluster, self.places, print)
-        server.require_own()
+        server.require_usable()
         return server.write(Record.read(self.places.record))
 
     def start(self, *names: str) -> None:
@@ -102,12 +102,11 @@ class Keeping:
         self._seqs = itertools.count(1)
 
     async def __aenter__(self) -> Self:
-        self._tasks = [asyncio.create_task(one.keep(0.2, self._verify_seconds)) for one in self.participant.keepers]
+        self._task = asyncio.create_task(self.participant.keep(0.2, self._verify_seconds))
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        for task in self._tasks:
-            assert task.cancel(), f"a keeper has ended: {task.exception()!r}"
+        assert self._task.cancel(), f"a keeper has ended: {self._task.exception()!r}"
 
     async def prepare(self, changes: Mapping[str, Json | None]) -> Transaction:
         seq = next(self._seqs)

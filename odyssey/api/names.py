@@ -56,7 +56,14 @@ class Names:
             questions += [Question(asker, zones.forward, "SOA") for asker in askers]
         for view in (records.INSIDE, records.OUTSIDE):
             findings += [one for one in records.of_view(view, rows) if one.result != "ok" or "name" not in params]
-        told, more = await self._ask(() if any(one.check == NAMES for one in findings) else questions, rows, zones)
+        if any(one.check == NAMES for one in findings):
+            return {"answers": [], "findings": [one.to_json() for one in findings]}
+        assert state.inventory is not None
+        if (resolver := state.inventory.resolver) is not None and any(one.name in state.networks for one in askers):
+            serves = (await self._naming.ask("serves", {"address": str(resolver.address)}, READ_SECONDS))["serves"]
+            findings.append(records.of_resolver(resolver, serves=serves))
+            questions += [Question(askers[-1], *records.WORLD)] if serves and not params else []
+        told, more = await self._ask(questions, rows, zones)
         unique = dict.fromkeys((*findings, *more))
         return {"answers": told if "name" in params else [], "findings": [one.to_json() for one in unique]}
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
+from odyssey.machine import nameserver_setup
 from odyssey.machine.daemons import AGENT, CONTROLLER, DAEMONS, NAMES, ORCHESTRATOR, Daemon, UnitState, has_systemd, run
 from rdmp.checkup import Finding
 from rdmp.process import CONNECTED
@@ -57,6 +58,7 @@ def _of_daemon(daemon: Daemon, state: UnitState) -> Iterator[Finding]:
     own, state = _own_findings(daemon), _after_a_beat(daemon, state)
     # What a daemon finds wrong with itself is the likely cause of the rest, and has the better remedy.
     yield from own
+    yield from nameserver_setup.examine() if daemon is NAMES else ()
     yield from _of_service(daemon, state, explained=any(one.result == "fault" for one in own))
     if state.active and daemon.config.exists() and state.started < daemon.config.stat().st_mtime < time.time():
         text = f"{daemon.config} was changed after {daemon.unit} had read it"

@@ -15,6 +15,7 @@ import pwd
 import re
 import secrets
 import sqlite3
+import ssl
 import tempfile
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -49,9 +50,10 @@ def require_packages() -> None:
 
 @dataclass(frozen=True, slots=True)
 class Trust:
-    """What clients need: DS records, and the pin of the certificate's key (RFC 7858, 4.2)."""
+    """What clients need: DS records, the name in the certificate, and the pin of its key (RFC 7858, 4.2)."""
 
     records: tuple[str, ...]
+    host: str
     pin: str
 
 
@@ -94,16 +96,28 @@ class NameServer:
         self._users: Mapping[str, str] = _USERS if places.root == Path("/") else {}
         self._databases = {view: _Database(places, view, self._users.get("pdns")) for view in VIEWS}
 
-    def require_own(self) -> None:
-        """Refuse a zone that is somebody else's."""
-        for view, database in self._databases.items():
+    def require_usable(self) -> None:
+        """Refuse what would end DNS at its restart, and a zone that is somebody else's."""
+        require_startable(self._places)
+        for view in VIEWS:
             if self._places.database(view).exists() and self._places.pdns_conf(view).exists():
-                self._keep_key()
-                accounts = database.accounts()
+                accounts = self._accounts(view)
                 for zone in self._site.zones(view):
                     if (account := accounts.get(zone, self._account)) != self._account:
                         whose = f"its account is {account!r}, not {self._account!r}"
                         raise MachineError(f"the zone {zone} in the view {view} is refused: {whose}; name another one")
+
+    def _accounts(self, view: str) -> dict[str, str]:
+        file = self._places.database(view)
+        _make_folder(self._places.pdns_key.parent)
+        for path in (file.parent, *file.parent.glob(f"{file.name}*")):  # a copy that was put back may be root's
+            self._give(path, "pdns")
+        try:
+            return self._databases[view].accounts()
+        except MachineError as error:
+            why = str(error).partition("list-all-zones: ")[2][-200:] or error
+            remedy = f"mend {self._places.pdns_conf(view)}; or put a copy of the database back; or `rm {file}*`"
+            raise MachineError(f"PowerDNS cannot use {file} ({why}); {remedy}, and it is made anew") from error
 
     def write(self, record: Record) -> Trust:
         """Make whatever is missing."""
@@ -114,6 +128,8 @@ class NameServer:
         for view in VIEWS:
             record.write(places.pdns_conf(view), pdns_conf(site, places, view), self._say)
             self._make_database(view)
+        self.require_usable()  # of databases that were put back without their configuration
+        for view in VIEWS:
             for zone in site.zones(view):
                 self._make_zone(view, zone)
         for zone in site.zones(INSIDE):
@@ -121,7 +137,7 @@ class NameServer:
         told = "".join(self._databases[INSIDE]("export-zone-ds", zone) for zone in site.zones(INSIDE)).splitlines()
         records = tuple(" ".join(line.split()[:7]) for line in told if line.split()[5:6] == [_SHA256])
         write_together(places.anchors.parent, {places.anchors.name: (anchors_conf(records).encode(), PUBLIC_FILE)})
-        return Trust(records, self._certify())
+        return Trust(records, *self._certify())
 
     def _keep_key(self) -> None:
         """That of the API, for the servers and for odyssey-names."""
@@ -192,25 +208,49 @@ class NameServer:
             pdnsutil("set-nsec3", zone, "1 0 0 -", "narrow")
             pdnsutil("rectify-zone", zone)
 
-    def _certify(self) -> str:
-        """Have a certificate for DNS over TLS; returns its pin.
+    def _certify(self) -> tuple[str, str]:
+        """Have a certificate for DNS over TLS; returns the name under which it is good, and its pin.
 
         It is not that of odyssey-names: whoever breaks into dnsdist must not become a member of the cluster.
         """
         file, key_file, host = self._places.certificate, self._places.private_key, self._site.host
-        try:
-            found = x509.load_pem_x509_certificate(file.read_bytes()) if file.exists() else None
-        except ValueError as error:
-            raise MachineError(f"{file} is no certificate; put it back, or remove it and get a new one") from error
-        if found is None or not key_file.exists() or (_is_ours(found) and found.subject != _subject(host)):
-            key = keys.read_key(key_file) if key_file.exists() else keys.new_key()
+        found = x509.load_pem_x509_certificate(file.read_bytes()) if file.exists() and key_file.exists() else None
+        if found is None or (_is_ours(found) and found.subject != _subject(host)):
+            key = _key_of(key_file) or keys.new_key()
             self._secret(key_file, keys.key_pem(key), "dnsdist")
             found = _self_signed(key, host)
             write_together(file.parent, {file.name: (keys.pem(found).encode(), PUBLIC_FILE)})
-            self._say(f"made the certificate of {host} in {file.parent}")
-        self._give(key_file, "dnsdist")
+            self._say(f"made the certificate of {host} in {file.parent}; whoever asks over TLS needs this one")
+        self._secret(key_file, key_file.read_bytes(), "dnsdist")
+        alternatives = (one.value for one in found.extensions if isinstance(one.value, x509.SubjectAlternativeName))
+        names = [name for one in alternatives for name in one.get_values_for_type(x509.DNSName)]
         public = found.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-        return base64.b64encode(hashlib.sha256(public).digest()).decode()
+        fits = not names or host in names or f"*.{self._site.zone}" in names
+        return host if fits else names[0], base64.b64encode(hashlib.sha256(public).digest()).decode()
+
+
+def require_startable(places: Places) -> None:
+    """See that dnsdist would start with those of its files that are there."""
+    if places.certificate.exists() and places.private_key.exists():
+        try:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(places.certificate, places.private_key, str)
+        except ssl.SSLError as error:
+            text = f"{places.certificate} and key.pem beside it are not a certificate and its key"
+            raise MachineError(f"{text}; put them back, or remove both, and new ones are made") from error
+    if places.dnsdist_conf.exists():
+        try:
+            run("dnsdist", "--check-config", "--config", str(places.dnsdist_conf))
+        except MachineError as error:
+            why = str(error).partition(".conf: ")[2][:200].replace("; ", ", ")
+            remedy = "mend it; or remove it, and it is made anew"
+            raise MachineError(f"dnsdist does not take {places.dnsdist_conf} ({why}); {remedy}") from error
+
+
+def _key_of(file: Path) -> keys.Key | None:
+    """The key that is there, if it is of our kind: its pin stays good."""
+    with contextlib.suppress(OSError, ValueError):
+        return keys.read_key(file)
+    return None
 
 
 def _make_folder(folder: Path) -> None:

@@ -68,6 +68,11 @@ class Places:
         return self.root / f"var/lib/odyssey-powerdns/{view}.sqlite3"
 
     @property
+    def configuration(self) -> tuple[Path, ...]:
+        """The files that people may change."""
+        return self.dnsdist_conf, *map(self.pdns_conf, BACKEND_PORTS)
+
+    @property
     def pdns_key(self) -> Path:
         return self.root / "etc/powerdns/odyssey.d/api-key.conf"
 

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""`odysseyctl names setup` on a machine with systemd: what it is told, what it refuses, and what it starts."""
+"""A name server on a machine with systemd: what `names setup` is told, what it refuses, starts, and examines."""
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import socket
@@ -13,7 +14,7 @@ from typing import TypeVar
 
 import schemas
 from odyssey.machine.daemons import NAMES, START_SECONDS, MachineError, UnitState, run
-from odyssey.machine.nameserver import VIEWS, NameServer, Trust, require_packages
+from odyssey.machine.nameserver import VIEWS, NameServer, Trust, require_packages, require_startable
 from odyssey.machine.nameserver_files import (
     API_PORTS,
     BACKEND_PORTS,
@@ -25,6 +26,7 @@ from odyssey.machine.nameserver_files import (
     Site,
 )
 from odyssey.machine.record import Record
+from rdmp.checkup import Finding, of_disk
 
 T = TypeVar("T")
 NONE = "none"
@@ -84,17 +86,24 @@ def own_resolvers(but: str) -> str:
     return ",".join(one for one in found if one not in but.replace(",", " ").split() and "%" not in one) or NONE
 
 
-def prepared(site: Site, say: Callable[[str], None]) -> NameServer:
-    """Refuse what would fail half way. Raises MachineError."""
+def prepared(site: Site, before: str, say: Callable[[str], None]) -> NameServer:
+    """Refuse what would fail half way; `before` are the addresses of the last time. Raises MachineError."""
     require_packages()
     if (who := NAMES.identity()) is None or not NAMES.config.exists():
         remedy = "paste here what `odysseyctl host join names --role names` prints where odysseyd runs"
         raise MachineError(f"odyssey-names has not joined a cluster; {remedy}")
     for unit, address, port in _ports(site):
-        _require_free(address, port, ours=UnitState.of(unit).active)
+        known = port not in (DNS_PORT, TLS_PORT) or not before or address in map(str, _addresses(before))
+        _require_free(address, port, ours=known and UnitState.of(unit).active)
     server = NameServer(site, who.cluster, Places(), say)
-    server.require_own()
+    server.require_usable()
     return server
+
+
+def _addresses(text: str) -> Iterator[Address]:
+    for word in text.replace(",", " ").split():
+        with contextlib.suppress(ValueError):
+            yield _address(word)
 
 
 def _ports(site: Site) -> Iterator[tuple[str, str, int]]:
@@ -129,3 +138,34 @@ def set_up(server: NameServer, record: Record, say: Callable[[str], None]) -> Tr
             raise MachineError(f"{unit} does not start; journalctl -u {unit} tells why") from error
         say(f"started {unit}")
     return trust
+
+
+def not_in_force(places: Places) -> list[Finding]:
+    """Files that were changed by hand, and so do not have what `names setup` was told since."""
+    remedy = "take over from it what is new and remove it; or remove both, and type odysseyctl names setup"
+    return [
+        Finding("warning", "configuration", f"what names setup was told is not in force: it is in {new}", remedy)
+        for file in places.configuration if (new := file.with_name(f"{file.name}.new")).exists()
+    ]  # fmt: skip
+
+
+def examine() -> Iterator[Finding]:
+    """What would keep the servers from their next start, where they were set up; it takes root. Raises MachineError."""
+    places, again = Places(), "odysseyctl names setup"
+    if not places.api_key.exists() and not places.dnsdist_conf.exists():
+        return
+    files = (*places.configuration, places.certificate, places.private_key, *map(places.database, VIEWS))
+    yield from (Finding("fault", "files", f"{file} is missing", again) for file in files if not file.exists())
+    yield from not_in_force(places)
+    yield of_disk(places.database(VIEWS[0]).parent, "disk of the zones")
+    try:
+        require_startable(places)
+        for address in _addresses(Record.read(places.record).answers.get("address", "")):
+            _require_free(str(address), DNS_PORT, ours=True)
+    except MachineError as error:
+        text, _, remedy = str(error).partition("; ")
+        yield Finding("fault", "dnsdist", text, f"{remedy or 'bring it back, or name another one'}: {again}")
+    for unit in UNITS:
+        if not (state := UnitState.of(unit)).active or not state.enabled:
+            text = f"{unit} does not start at boot" if state.active else f"{unit} does not run ({state.words})"
+            yield Finding("warning" if state.active else "fault", "servers", text, again)

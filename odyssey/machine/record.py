@@ -47,6 +47,7 @@ class Record:
             if old != content:
                 write_together(file.parent, {file.name: (content, PUBLIC_FILE)})
                 say(f"wrote {file}")
+            file.with_name(f"{file.name}.new").unlink(missing_ok=True)
         elif old != content and _digest(content) != last:
             write_together(file.parent, {f"{file.name}.new": (content, PUBLIC_FILE)})
             say(f"kept {file}, which setup did not write so; these answers give {file.name}.new")

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Any
 
-from odyssey.model.inventory import Zones
+from odyssey.model.inventory import Resolver, Zones
 from odyssey.model.snapshot import Snapshot
 from rdmp.checkup import Finding
 from rdmp.texts import named, plural, similar
@@ -20,6 +20,8 @@ MOST_CLIENTS = 32
 """Borders and networks in whose name a check of everything asks."""
 HERE = "127.53.0.1"
 """A client that is always inside: odyssey-names itself."""
+WORLD = ("localhost.", "SOA")
+"""A question that is handed on, and that every resolver answers without the internet (RFC 6761, 6.3)."""
 Json = Mapping[str, Any]
 
 
@@ -165,6 +167,14 @@ def of_told(answer: Json, now: Mapping[str, Json], changing: Collection[str]) ->
         yield Finding("fault", "told", f"{what} is not answered as decided", "odysseyctl names ls shows the zone")
 
 
+def of_resolver(resolver: Resolver, *, serves: bool) -> Finding:
+    """Whether nodes ask this name server, which `serves` at the address of their resolver or does not."""
+    if serves:
+        return Finding("ok", "resolver", f"nodes ask this server, at {resolver.address}")
+    text = f"nodes ask {resolver.address}, which is not this server: they are told only what that one finds"
+    return Finding("warning", "resolver", text, "if it shall be, on the name server: odysseyctl names setup --address")
+
+
 def of_keys(chain: Sequence[Finding]) -> Iterator[Finding]:
     """Whether the views of a zone have different keys: each is valid by itself, and a client has one trust anchor."""
     told = Counter(subject.partition(" ")[0] for subject in {one.subject for one in chain if one.check == "anchor"})
@@ -175,16 +185,17 @@ def of_keys(chain: Sequence[Finding]) -> Iterator[Finding]:
 def of_answer(question: Question, told: Json, zones: Zones) -> Iterator[Finding]:
     """Whether a client was answered, and by the view that it ought to get."""
     asker, name = question.asker, question.name
+    shown = "the world's names" if (name, question.type) == WORLD else name
     who = f"{asker.name} ({asker.address})" if asker.prefix else "a client inside" if asker.view else asker.address
     ours = zones.around(name)
     setup = "on the name server: odysseyctl names setup"
     if told["rcode"] == "REFUSED":
-        remedy = f"that is right for a client outside; else, {setup} with --inside, --zone, --reverse or --forward"
         due = ours == zones.forward or (ours and asker.address == HERE)
-        yield Finding("fault" if due else "warning", "view", f"{who} is refused {name}", remedy)
+        remedy = f"{setup} --zone or --reverse" if due else f"unless that is meant, {setup} --inside or --forward"
+        yield Finding("fault" if due else "warning", "view", f"{who} is refused {shown}", remedy)
     elif told["rcode"] not in ("NOERROR", "NXDOMAIN"):
         remedy = "on the name server: odysseyctl doctor" if ours else "look at the resolvers that --forward has named"
-        yield Finding("fault", "view", f"{who} is told {told['rcode']} for {name}", remedy)
+        yield Finding("fault", "view", f"{who} is told {told['rcode']} for {shown}", remedy)
     elif ours and told["view"] not in (INSIDE, OUTSIDE):
         yield Finding("fault", "view", f"dnsdist does not take {name} for one of ours", f"{setup} --zone or --reverse")
     elif ours and asker.view not in ("", told["view"]):

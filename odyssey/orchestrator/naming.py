@@ -182,7 +182,7 @@ class Naming:
             return
         if not self._hub.connected(NAMES):
             if self._loop.time() >= self._settled:
-                text = "odyssey-names is away; DNS answers as it was left"
+                text = "odyssey-names is away, and no name changes; the name server may be down as a whole"
                 yield Alarm(Severity.MAJOR, NAMES, text, RESTART, self._hub.left().get(NAMES))
         elif not self._takes_part():
             yield Alarm(Severity.MAJOR, NAMES, f"DNS may be behind: {self._why}", RESTART)

@@ -144,6 +144,18 @@ def test_setup_keeps_its_keys_also_where_one_view_is_lost(servers: Servers) -> N
     assert servers.set_up(zone="next.example.net").pin == before.pin
 
 
+@pytest.mark.parametrize("name", ["certificate", "private_key", "dnsdist_conf", "database"])
+def test_setup_names_a_damaged_file_and_does_well_without_it(tmp_path: Path, name: str) -> None:
+    servers = Servers(tmp_path)
+    records = servers.set_up().records
+    file = servers.places.database("outside") if name == "database" else getattr(servers.places, name)
+    file.write_text("garbage(")
+    with pytest.raises(MachineError, match=f"{file.name}.*(remove|rm)"):
+        servers.set_up()
+    file.unlink()
+    assert servers.set_up().records == records
+
+
 def test_a_stranger_gets_neither_the_world_nor_a_transfer_nor_a_reverse_zone(servers: Servers) -> None:
     questions = (("example.org.", "A"), (f"{ZONE}.", "AXFR"), ("10.in-addr.arpa.", "SOA"), ("version.bind.", "TXT"))
     assert {servers.client.explain(STRANGER, *one, None)["rcode"] for one in questions} == {"REFUSED"}
@@ -241,9 +253,11 @@ async def test_whoever_scales_while_a_node_lingers_has_the_last_word(shop: Orche
 async def test_check_tells_each_client_its_own_and_finds_what_is_wrong(shop: Orchestra, servers: Servers) -> None:
     async def faults(**params: str) -> list[str]:
         findings = (await shop.ask("names.check", **params))["findings"]
-        return [one["text"] for one in findings if one["result"] != "ok"]
+        return [one["text"] for one in findings if one["result"] == "fault"]
 
     assert await faults() == []
+    (warning,) = (one for one in (await shop.ask("names.check"))["findings"] if one["result"] != "ok")
+    assert "198.51.100.53, which is not this server" in warning["text"]
     for client, view, rcode in (("shop/app", "inside", "NOERROR"), ("edge", "outside", "NXDOMAIN")):
         (answer,) = (await shop.ask("names.check", **{"name": "db.shop", "from": client}))["answers"]
         assert (answer["view"], answer["rcode"], answer["values"]) == (view, rcode, answer["wanted"] or [])
@@ -259,3 +273,4 @@ async def test_check_tells_each_client_its_own_and_finds_what_is_wrong(shop: Orc
     assert f"the views of {ZONE}. have different keys" in await faults()
     servers.stop("dnsdist")
     assert "dnsdist" in (await faults())[-1]
+    await until(lambda: has_alarm(shop, "view/inside"))

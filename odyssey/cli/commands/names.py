@@ -129,18 +129,21 @@ def setup(app: App, /, zone: str | None, **lists: Sequence[str]) -> None:
     try:
         click.get_current_context().with_resource(ready_for(NAMES))
         record = Record.read(Places().record)
-        record.answers |= given
+        before, record.answers = record.answers.get("address", ""), record.answers | given
         record.answers.setdefault("forward", machine.own_resolvers(record.answers.get("address", "")))
         site = machine.site_of(record.answers)
-        server = machine.prepared(site, app.out.note)
+        server = machine.prepared(site, before, app.out.note)
     except ValueError as error:
-        raise Failure(str(error), Exit.USAGE, advice="odysseyctl names setup --help; docs/names.md") from error
+        advice = f"What is left out is taken from {Places().record}, if that has it. See --help, and docs/names.md."
+        raise Failure(str(error), Exit.USAGE, advice=advice) from error
     except (MachineError, OSError) as error:
         raise Failure(f"nothing was done: {error}", Exit.REFUSED) from error
     try:
         trust = machine.set_up(server, record, app.out.note)
     except (MachineError, OSError) as error:
         raise Failure(str(error), Exit.FAILED, advice="Mend that; the same command then does what is left.") from error
+    for one in machine.not_in_force(Places()) if given else ():
+        raise Failure(one.text, Exit.FAILED, advice=f"The file was changed by hand: {one.remedy}.")
     _show_site(app.out, site, trust, str(Places().certificate), str(Places().anchors))
 
 
@@ -148,7 +151,7 @@ def _show_site(out: Output, site: Site, trust: Trust, certificate: str, anchors:
     address = str(site.addresses[0])
     inventory = {"zone": site.zone, **({"reverse": list(site.reverse)} if site.reverse else {})}
     glue = f"{site.host}. IN {'A' if site.addresses[0].version == 4 else 'AAAA'} {address}"
-    told = {"address": address, "name": site.host, "certificate": certificate, "pin": trust.pin, "anchors": anchors}
+    told = {"address": address, "name": trust.host, "certificate": certificate, "pin": trust.pin, "anchors": anchors}
     out.answer({"names": inventory, "ds": list(trust.records), "forward": list(map(str, site.forward)), **told})
     sections = {
         "Into the inventory; then odysseyctl inventory apply, and odysseyctl names check": [
@@ -159,8 +162,8 @@ def _show_site(out: Output, site: Site, trust: Trust, certificate: str, anchors:
             f"{site.zone}. IN NS {site.host}.", glue, *trust.records,
         ],
         f"For a resolver that asks over TLS, and trusts {certificate}": [
-            f"unbound:           forward-addr: {address}@853#{site.host}",
-            f"systemd-resolved:  DNS={address}#{site.host}",
+            f"unbound:           forward-addr: {address}@853#{trust.host}",
+            f"systemd-resolved:  DNS={address}#{trust.host}",
             f"by its pin:        kdig @{address} +tls-pin={trust.pin} {site.zone} SOA",
         ],
     }  # fmt: skip

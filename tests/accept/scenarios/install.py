@@ -273,9 +273,28 @@ class NameServing(InstallScenario):
         self.check("dc1.example.net. IN DS" in said and "172.16.10.1" in said, f"no DS record or no answer: {said}")
         again = machines.must("h3", "odysseyctl names setup")
         self.check(all(line in said for line in again.splitlines() if " IN DS " in line), "a second setup has new keys")
+        self._bad_day(walker)
         machines.power_off("h3")
         machines.must("h1", "odysseyctl network scale hello/web 5")
         machines.power_on("h3")
         machines.must("h1", "for _ in $(seq 60); do odysseyctl names check && exit; sleep 2; done; false")
         code, findings = walker.doctor("h3", "--wait 1m")
         self.check(code == 0, f"doctor: {[one['text'] for one in findings if one['result'] == 'fault']}")
+
+    def _bad_day(self, walker: Walker) -> None:
+        """`doctor` tells each harm, and its remedy mends it."""
+        zones, conf = "/var/lib/odyssey-powerdns", "/etc/dnsdist/dnsdist-odyssey.conf"
+        journal, setup = "/var/lib/odyssey-names/journal.sqlite", "odysseyctl names setup"
+        for harm, told, remedy in (
+            (f"systemctl stop pdns@odyssey-outside; rm {zones}/outside*; chown -R root: {zones}", "is missing", setup),
+            ("echo junk > /etc/dnsdist/odyssey/cert.pem", "not a certificate", f"rm /etc/dnsdist/odyssey/*; {setup}"),
+            (f"echo '-- mine' >> {conf}; ! {setup} --forward 192.0.2.9", "not in force", f"rm {conf}; {setup}"),
+            (
+                f"systemctl stop odyssey-names; yes | head -c 9999 > {journal}; ! systemctl start odyssey-names",
+                f"rm {journal}", f"rm {journal}*; systemctl restart odyssey-names",
+            ),
+        ):  # fmt: skip
+            walker.machines.must("h3", harm)
+            wrong = [one["text"] for one in walker.doctor("h3")[1] if one["result"] != "ok"]
+            self.check(any(told in text for text in wrong), f"after {harm} doctor says {wrong}")
+            walker.machines.must("h3", remedy)

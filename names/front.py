@@ -1,0 +1,37 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Watches dnsdist: zones that are right help nobody unless it answers for them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+
+from names.client import SOURCE, Client, NoAnswer, view_of
+from names.zones import SETUP, ZONES, Json, Problem
+
+RESTART = "on the name server: odysseyctl doctor; systemctl restart dnsdist@odyssey"
+
+
+class Front:
+    """`problems` are those that two looks in a row have found: a server that is started anew is none."""
+
+    def __init__(self, client: Client, documents: Mapping[str, Json]) -> None:
+        self.problems: Sequence[Problem] = ()
+        self._client = client
+        self._documents = documents
+
+    async def watch(self, look_seconds: float) -> None:
+        """Run until cancelled."""
+        before: Sequence[Problem] = ()
+        while True:
+            found = await asyncio.to_thread(self._look, self._documents.get(ZONES, {}).get("inside", ()))
+            self.problems, before = found if before else (), found
+            await asyncio.sleep(look_seconds)
+
+    def _look(self, zones: Sequence[str]) -> Sequence[Problem]:
+        try:
+            unserved = [zone for zone in zones if view_of(self._client.ask(SOURCE, zone, "SOA").message) != "inside"]
+        except NoAnswer as error:
+            return [Problem(str(error), RESTART)]
+        remedy = f"{SETUP}, with --zone and --reverse as the inventory has them"
+        return [Problem(f"dnsdist does not answer for {', '.join(unserved)}", remedy)] if unserved else []
