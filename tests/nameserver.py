@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import os
 import signal
@@ -45,7 +46,10 @@ class Servers:
 
     def __enter__(self) -> Self:
         self.set_up()
-        self.start(*nameserver.commands(self.places))
+        with contextlib.ExitStack() as undo:
+            undo.push(self.__exit__)
+            self.start(*nameserver.commands(self.places))
+            undo.pop_all()
         return self
 
     def __exit__(self, *_: object) -> None:

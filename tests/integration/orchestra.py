@@ -32,6 +32,7 @@ from tests.waiting import until
 ROOT = Path(__file__).resolve().parents[2]
 PLATFORM: dict[str, Any] = json.loads((ROOT / "examples/shop/platform.json").read_text())
 INVENTORY: dict[str, Any] = json.loads((ROOT / "examples/lab/inventory.json").read_text())
+INVENTORY["names"] = {"resolver": INVENTORY["names"]["resolver"]}  # no zone, for there is no odyssey-names here
 HOSTS = tuple(INVENTORY["hosts"])
 RDMP: Mapping[str, Any] = {
     "peer_wait": 0.5, "stage_wait": 1.0, "repeat_interval": 0.2, "reconnect_max": 0.2, "inquire_interval": 0.2,

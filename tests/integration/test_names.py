@@ -7,6 +7,7 @@ import asyncio
 import copy
 import os
 import signal
+import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
@@ -35,8 +36,9 @@ def sets(view: str = "inside", **addresses: str | None) -> dict[str, Json | None
 
 
 @pytest.fixture
-def servers(tmp_path: Path) -> Iterator[Servers]:
-    with Servers(tmp_path / "ns") as running:
+def servers() -> Iterator[Servers]:
+    """Not in `tmp_path`: the path of PowerDNS's socket would be too long."""
+    with tempfile.TemporaryDirectory() as folder, Servers(Path(folder)) as running:
         yield running
 
 
