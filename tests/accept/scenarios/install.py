@@ -290,7 +290,7 @@ class NameServing(InstallScenario):
             ("echo junk > /etc/dnsdist/odyssey/cert.pem", "not a certificate", f"rm /etc/dnsdist/odyssey/*; {setup}"),
             (f"echo '-- mine' >> {conf}; ! {setup} --forward 192.0.2.9", "not in force", f"rm {conf}; {setup}"),
             (
-                f"systemctl stop odyssey-names; yes | head -c 9999 > {journal}; ! systemctl start odyssey-names",
+                f"systemctl stop odyssey-names; seq 9999 > {journal}; ! systemctl start odyssey-names",
                 f"rm {journal}", f"rm {journal}*; systemctl restart odyssey-names",
             ),
         ):  # fmt: skip
