@@ -38,7 +38,9 @@ class Deciding:
             return await self._gone(name, state)
         found = verdict(outlook, node)
         kind, reason = found.kind.value, found.reason
-        if node.phase == DRAINING:
+        if node.lingers:
+            kind, reason = "leave", f"it was withdrawn, and is closed {node.linger} s later: caches of DNS lead to it"
+        elif node.phase == DRAINING:
             kind, reason = "leave", f"it was withdrawn, and finishes: {outlook.keeps(name)}"
         return {
             "node": name, "verdict": kind, "reason": reason, "host": node.host, "network": node.key,

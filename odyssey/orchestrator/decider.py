@@ -215,7 +215,7 @@ class Decider:
 
     def _connections(self, state: Snapshot) -> Mapping[str, Left]:
         """What was told last of draining nodes; a host that does not answer holds nobody up."""
-        draining = [(node.name, node.host) for node in state.nodes.values() if node.phase == DRAINING]
+        draining = [(one.name, one.host) for one in state.nodes.values() if one.phase == DRAINING and not one.lingers]
         if draining and (self._counting is None or self._counting.done()):
             self._counting = asyncio.create_task(self._count_connections(draining), name="connections")
         return self._left

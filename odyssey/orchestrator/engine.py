@@ -18,7 +18,7 @@ from typing import Any
 
 from odyssey.config import OrchestratorLimits
 from odyssey.model.holdings import Holdings
-from odyssey.model.naming import CONTROLLER, NETCONF, network_document, node_document
+from odyssey.model.naming import CONTROLLER, NAMES, NETCONF, network_document, node_document
 from odyssey.model.sight import IN_WORK
 from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.calls import Call, CallBook
@@ -411,7 +411,7 @@ class Engine:
             outcome = await self._transact(work, number, step)
             if await self._runner.may_succeed(outcome.record):
                 work.tell({"kind": "message", "text": f"somebody was lost who can be spared; once more: {step.title}"})
-                outcome = await self._transact(work, number, step)
+                outcome = await self._transact(work, number, step.without(NAMES))
             record = outcome.record
             if record.state != "committed":
                 error = {**_error("aborted", f"{step.title}: {record.reason}", record.id), "refused": outcome.refused}

@@ -11,7 +11,6 @@ import asyncio
 import logging
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 from typing import Any
 
 import schemas
@@ -21,6 +20,7 @@ from odyssey.model.naming import NAMES, is_controller
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.resync import BATCH, Changes, Expected, differ, explained
 from odyssey.planning.names import ZONES, record_sets
+from odyssey.planning.steps import TransactionStep
 from odyssey.state.store import StoreError
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
@@ -49,6 +49,7 @@ class Naming:
         self._loop = asyncio.get_running_loop()
         self._settled = self._loop.time() + limits.start_grace
         self._expected = Expected(view, record_sets)
+        self._voting: set[str] = set()  # transactions that wait for its vote
         self._left_out_until = 0.0
         self._why = ""
         self._problems: Sequence[Json] = ()
@@ -67,13 +68,11 @@ class Naming:
     def _takes_part(self) -> bool:
         return bool(self._hub.connected(NAMES)) and self._loop.time() >= self._left_out_until
 
-    def in_or_out(self, record: TxRecord) -> TxRecord:
+    def in_or_out(self, step: TransactionStep) -> TransactionStep:
         """A transaction that begins now, without odyssey-names unless that can be counted on."""
-        if NAMES not in record.participants or (self._takes_part() and len(explained(NAMES, [record])) <= BATCH):
-            return record
-        others = {name: operation for name, operation in record.participants.items() if name != NAMES}
-        used = {stage for operation in others.values() for stage in operation["stages"]}
-        return replace(record, participants=others, stages=tuple(stage for stage in record.stages if stage in used))
+        stages = step.participants.get(NAMES, {}).get("stages", {}).values()
+        fits = all(len(stage["changes"]) <= BATCH for stage in stages)
+        return step if fits and self._takes_part() else step.without(NAMES)
 
     def hear(self, news: TxProgress, record: TxRecord) -> None:
         """Follow a transaction. Starting nodes may take minutes, and nobody waits so long for this vote."""
@@ -82,9 +81,12 @@ class Naming:
         if news.kind == "done" and news.stage == "admit" and is_controller(news.participant or ""):
             self._loop.call_soon(self._hasten, record)
         elif news.kind == "created":
+            self._voting.add(record.id)
             self._loop.call_later(self._limits.leader_wait, self._wait_no_longer, record.id)
-        elif news.participant == NAMES and news.kind in ("vote", "unheard") and news.reason != "yes":
-            self._leave_out(news.reason or "it refuses")
+        elif news.participant == NAMES and news.kind in ("vote", "unheard"):
+            self._voting.discard(record.id)
+            if news.reason != "yes":
+                self._leave_out(news.reason or "it refuses")
 
     def was_in_the_way(self, record: TxRecord) -> bool:
         """Whether a transaction was aborted for it. It may be back by the time that the others have tidied up."""
@@ -102,8 +104,9 @@ class Naming:
             telling.add_done_callback(lambda task: task.cancelled() or task.exception())  # its stage comes anyway
 
     def _wait_no_longer(self, tx: str) -> None:
-        entry = self._view.entries.get(tx)
-        if entry is not None and entry.record.state == "preparing" and NAMES in self._hub.awaited(tx):
+        entry, silent = self._view.entries.get(tx), tx in self._voting
+        self._voting.discard(tx)
+        if silent and entry is not None and entry.record.state == "preparing":
             why = f"{_SILENT} within {self._limits.leader_wait:g} s ([limits] leader_wait)"
             self._leave_out(why)
             self._hub.abort(tx, why)
@@ -132,11 +135,13 @@ class Naming:
         try:
             said = await self.ask("standing", {}, self._limits.leader_wait)
             self._problems = said["problems"]
-            if self.wanted() and said["digest"] != self._expected.digest and not self._halt.why():
+            if not self.wanted() or said["digest"] == self._expected.digest:
+                self._why, self._left_out_until = "", 0.0
+            elif not self._halt.why():
                 await self._catch_up()
         except (RpcError, StoreError) as error:
             if self._hub.connected(NAMES):
-                self._leave_out(str(error))
+                self._leave_out(str(error).replace(f"{NAMES} {NAMES}", "odyssey-names"))
         except Exception as error:  # the loop must outlive whatever one round meets
             _log.exception("looking after odyssey-names failed")
             self._leave_out(f"a fault of odysseyd, see its log: {error!r}")

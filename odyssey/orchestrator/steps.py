@@ -67,6 +67,7 @@ class StepRunner:
         self, tx_id: str, number: int, step: TransactionStep, progress: Progress, own: bool = False
     ) -> Outcome:
         """Run one transaction to its end. Each controller that is in step takes the part of `controller`."""
+        step = self._naming.in_or_out(step)
         record = TxRecord(
             id=tx_id, seq=0, epoch=self._hub.epoch, revision=0, state="preparing", participants=step.participants,
             stages=step.stages, changes=step.changes, events=step.events, objects=step.objects,
@@ -80,7 +81,6 @@ class StepRunner:
                 return Outcome(dataclasses.replace(record, state="aborted", reason=error.message, finished=True))
         preparing = {name: operation["prepare"] or {} for name, operation in step.participants.items()}
         await self._couriers.provide({host: part["start"] for host, part in preparing.items() if "start" in part})
-        record = self._naming.in_or_out(record)
         waiting = dict.fromkeys(record.participants, "waiting")
         progress({"kind": "tx", **told, "state": "preparing", "participants": waiting})
         avoid: dict[str, str] = {}

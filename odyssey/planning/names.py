@@ -70,9 +70,8 @@ def linger(snapshot: Snapshot, node: NodeState, leaving: Container[str]) -> int:
     network, zones = snapshot.network(node.key), snapshot.inventory and snapshot.inventory.zones
     if not zones or network is None or not is_cached(snapshot, network) or not snapshot.reachable(NAMES):
         return 0
-    serves = snapshot.reachable(node.host) and snapshot.sick(node) is None
     others = any(one.name not in leaving for one in snapshot.admitted(node.key))
-    return zones.ttl + ROUNDING if serves and others else 0
+    return zones.ttl + ROUNDING if others and snapshot.sick(node) is None else 0
 
 
 def is_cached(snapshot: Snapshot, network: Network) -> bool:

@@ -65,18 +65,22 @@ def grow(builder: Builder, groups: Iterable[Sequence[Network]], target_of: Targe
 def shrink(builder: Builder, groups: Iterable[Sequence[Network]], target_of: TargetOf) -> None:
     """Withdraw, drain and retire what the targets have too much of, group after group in the order given.
 
-    Nodes on hosts that are away are withdrawn, and retired once the host is back.
+    Nodes on hosts that are away are withdrawn, and retired once the host is back. Those that linger are left to
+    odysseyd too: a whole platform is locked here, and would not be repaired meanwhile.
     """
     for networks in groups:
         gone = withdraw(builder, [node for network in networks for node in target_of(network).withdraw])
-        drain(builder, gone)
+        builder.notes += [f"{one.name} is retired when DNS has forgotten it" for one in gone if one.lingers]
+        gone = [node for node in gone if not node.lingers]
+        builder.drain(gone)
         retire(builder, gone)
 
 
 def withdraw(builder: Builder, nodes: Sequence[NodeState]) -> list[NodeState]:
     """Let nodes drain; returns those of them that can be retired, because their hosts are there."""
+    names = {node.name for node in nodes}
     for batch in builder.batches(nodes):
-        turn(builder, batch, DRAINING)
+        builder.add(turning(builder, batch, DRAINING, among=names))
     builder.notes += [f"{one.name} is retired when {one.host} is back" for one in nodes if not builder.reachable(one)]
     return [builder.now.nodes[node.name] for node in nodes if builder.reachable(node)]
 
@@ -194,13 +198,15 @@ def turn(builder: Builder, nodes: Sequence[NodeState], phase: str, *, tell: bool
     builder.add(turning(builder, nodes, phase, tell=tell))
 
 
-def turning(builder: Builder, nodes: Sequence[NodeState], phase: str, *, tell: bool = True) -> Draft:
-    """The transaction of `turn`, for whoever has more to put into it."""
+def turning(
+    builder: Builder, nodes: Sequence[NodeState], phase: str, *, tell: bool = True, among: Container[str] = ()
+) -> Draft:
+    """The transaction of `turn`, for whoever has more to put into it; it may be a batch `among` more such nodes."""
     verb, order, stage, topic = _TURNS[phase]
     draft = Draft(titled(verb, nodes), order)
     names = {node.name for node in nodes}
     for node in nodes:
-        seconds = linger(builder.now, node, names) if phase == DRAINING and tell else 0
+        seconds = linger(builder.now, node, among or names) if phase == DRAINING and tell else 0
         store_node(draft, replace(node, phase=phase, linger=seconds))
         if not seconds:
             draft.intend(stage, binding_document(node.name), binding(node, phase))

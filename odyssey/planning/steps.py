@@ -80,6 +80,12 @@ class TransactionStep:
         changes = {key: stamp(key, value) if value is not None else None for key, value in self.changes.items()}
         return replace(self, changes=changes, events=tuple(map(reasoned, self.events)))
 
+    def without(self, participant: str) -> TransactionStep:
+        """The step without somebody who is not required, and without the stages that only that one had."""
+        others = {name: operation for name, operation in self.participants.items() if name != participant}
+        used = {stage for operation in others.values() for stage in operation["stages"]}
+        return replace(self, participants=others, stages=tuple(stage for stage in self.stages if stage in used))
+
     def summary(self) -> dict[str, Any]:
         """The step for people: who takes part and in which stages, without the operations."""
         return {

@@ -221,7 +221,9 @@ class _Settling:
         if old is not None and binding(old, bound["phase"]) != bound:
             old = None
         new = NodeState.parse({**_named(bound), "ordinal": ordinal, "image": made.image, "imageId": made.image_id})
-        node = replace(old, phase=new.phase) if old is not None else replace(new, revision=made.revision)
+        if old is not None and not (old.lingers and new.phase == ADMITTED):  # so the switches have one that lingers
+            old = replace(old, phase=new.phase, linger=0)
+        node = old if old is not None else replace(new, revision=made.revision)
         if held is None:  # its host is not heard, or has lost its journal
             return node if old is not None or node.host not in self._agents else None
         spec = held["spec"]

@@ -10,6 +10,7 @@ import signal
 import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -190,6 +191,8 @@ async def shop(tmp_path: Path, servers: Servers) -> AsyncIterator[Orchestra]:
     """app is exposed, and has no service address."""
     whole, platform = Orchestra(tmp_path), copy.deepcopy(PLATFORM)
     platform["networks"]["app"]["exposedTo"] = {"edge": {"ports": [{"protocol": "tcp", "port": 8080}]}}
+    whole.limits = replace(whole.limits, leader_wait=2.0)
+    whole.rdmp["stage_wait"] = 30.0
     async with Keeping(servers) as keeping:
         whole.members["names"] = keeping.participant
         await whole.start()
@@ -239,6 +242,16 @@ async def test_one_that_hangs_is_done_without(shop: Orchestra, servers: Servers,
     await scale(shop, 4)
     thawed.set()
     await until(lambda: len(servers.told("app.shop")) == 4)
+
+
+async def test_a_start_that_takes_long_is_not_held_against_it(shop: Orchestra) -> None:
+    gate = asyncio.Event()
+    shop.members["controller"].gates["prepare"] = gate
+    scaling = asyncio.create_task(scale(shop, 3))
+    await shop.members["controller"].reached.wait()
+    await asyncio.sleep(2 * shop.limits.leader_wait)
+    gate.set()
+    assert [one["state"] for one in (await scaling)["transactions"]] == ["committed"]
 
 
 async def test_whoever_scales_while_a_node_lingers_has_the_last_word(shop: Orchestra, servers: Servers) -> None:

@@ -81,7 +81,8 @@ class ApplyGoal(Goal):
         grow(builder, [[network for network in tier if network not in leaving] for tier in tiers], target)
         retire(builder, [node for network in leaving for node in builder.now.standby(network.key)])
         shrink(builder, reversed(tiers), target)
-        settle(builder, [key for key in keys_of(wanted) if key not in own])
+        closed = {name for name, node in builder.now.nodes.items() if not node.lingers}
+        settle(builder, [key for key in keys_of(wanted) if key not in own], closed)
         standing = meanwhile if rolling else wanted
         later = wanted if standing.document != wanted.document else None
         store_platform(builder, standing, later=later, counts=True)

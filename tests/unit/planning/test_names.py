@@ -16,9 +16,10 @@ from odyssey.planning import names
 from odyssey.planning.documents import whole_intent
 from odyssey.planning.goals import CloseGoal, ScaleGoal, WithdrawGoal, plan
 from odyssey.planning.names import record_sets
-from odyssey.planning.steps import LingerStep, TransactionStep
+from odyssey.planning.steps import LingerStep, PlanOptions, TransactionStep
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning import wishes
+from tests.unit.planning.test_settling import members, settled
 from tests.unit.planning.worlds import Json, World, inventory, network, platform, refusal, service, snapshot, titles
 
 ZONES = {"zone": "z.test", "reverse": ["1.10.in-addr.arpa", "2.0.192.in-addr.arpa", "0.0.d.f.ip6.arpa"]}
@@ -192,3 +193,19 @@ def test_what_cannot_stand_in_the_zone_is_refused_whichever_comes_first(document
 )  # fmt: skip
 def test_a_wrong_zone_is_refused_with_its_path(zones: Json) -> None:
     assert schemas.validate("inventory", named(**zones))[0].path.startswith(f"$.names.{next(iter(zones))}")
+
+
+def test_an_apply_waits_for_no_cache_and_a_network_that_goes_leaves_no_node_behind() -> None:
+    world = world_of(app=network(1, count=4, **EXPOSED), lb=network(2))
+    fewer = wishes.apply_platform(platform({"app": network(1, count=3, most=3, **EXPOSED), "lb": network(2)}))
+    for _ in range(2):
+        assert not any(isinstance(step, LingerStep) for step in world.wish(fewer).steps)
+        assert world.state.nodes["shop-app-4"].lingers
+    world.wish(wishes.apply_platform(platform({"lb": network(2)})), PlanOptions(batch=1))
+    assert list(world.state.nodes) == ["shop-lb-1"]
+
+
+def test_a_node_that_lingers_is_no_difference_between_store_and_members() -> None:
+    world = world_of(app=network(1, count=3, **EXPOSED))
+    world.carry_out(plan(world.state, ScaleGoal("shop", "app", 2)).steps[0])
+    assert settled(world.state, members(world))[1].changes == {}
