@@ -75,7 +75,8 @@ class Keeper:
         self._news.set()
         if not self._slow:
             try:
-                await asyncio.wait_for(self._next_round.wait(), seconds)
+                async with asyncio.timeout(seconds):
+                    await self._next_round.wait()
             except TimeoutError:
                 self._slow = True
                 text = f"PowerDNS of the view {self.server.view} takes longer than {seconds:g} s"
@@ -100,7 +101,8 @@ class Keeper:
                 _log.warning("%s; %s", problem.text, problem.remedy)
             this_round.set()
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._news.wait(), look_seconds)
+                async with asyncio.timeout(look_seconds):
+                    await self._news.wait()
 
     async def _round(self, changed: Collection[Key], verify_seconds: float) -> None:
         server = self.server
@@ -119,11 +121,12 @@ class Keeper:
     async def _verify(self, ours: Mapping[str, Zone]) -> None:
         """Read all, and set right what is ours; in a zone that is named no more, once all that are named exist."""
         view, tried, lost = self.server.view, set[Key](), []
-        named_zones = self._documents[ZONES][view]
-        # A slip in the name of the zone must not empty the one that clients use.
-        for name, zone in ((name, ours[name]) for name in ours if name in named_zones or ours.keys() >= {*named_zones}):
+        told = set(self._documents[ZONES][view])
+        for name, zone in ours.items():
+            if name not in told and not told <= ours.keys():
+                continue  # a slip in the name of the zone must not empty the one that clients use
             found = await self.server.read(zone)
-            if name in named_zones and lacks_servers(found, name):
+            if name in told and lacks_servers(found, name):
                 lost.append(Problem(f"{name} in the view {view} lacks its NS record, or the address of that", SETUP))
             wanted = by_zone(view, keys_in(view, self._documents), self._documents).get(name, {})
             changes = mends(wanted, found)

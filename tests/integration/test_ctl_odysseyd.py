@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from odyssey.security.ca import CertificateAuthority
-from tests.integration.orchestra import HOSTS, INVENTORY, PLATFORM, ROOT, Orchestra
+from tests.integration.orchestra import HOSTS, PLATFORM, ROOT, Orchestra
 
 SHOP = str(ROOT / "examples/shop/platform.json")
 LAB = str(ROOT / "examples/lab/inventory.json")
@@ -160,7 +160,7 @@ async def test_looking_around(shop: Desk) -> None:
     assert status["transactions"]["committed"] == len(transactions)
     topics = [json.loads(line)["topic"] for line in (await shop.run("events", "-o", "json"))[0].splitlines()]
     assert "node.admitted" in topics
-    assert (await shop.json("inventory", "show")) == INVENTORY
+    assert (await shop.json("inventory", "show")) == json.loads(Path(LAB).read_bytes())
     for command in (
         "platform ls",
         "network ls",
