@@ -4,14 +4,17 @@
 from __future__ import annotations
 
 import json
+import random
 import secrets
 import shutil
+import socket
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from lab import databases, nameserver
 from lab.settings import (
+    DEFAULT_PREFIX,
     ENROL_PORT,
     EXCHANGE_PORT,
     LEASE,
@@ -22,6 +25,7 @@ from lab.settings import (
     RDMP_PORT,
     SEVERAL,
     SQLITE,
+    WEB_PORT,
     Settings,
 )
 from lab.shell import LabError
@@ -69,12 +73,12 @@ def store_of(settings: Settings) -> str:
 
 
 def config_file(settings: Settings, daemon: str) -> Path:
-    """The configuration file of an orchestrator, `controller`, `names` or `agent-HOST`."""
+    """The configuration file of an orchestrator, `controller`, `names`, `web` or `agent-HOST`."""
     if daemon.startswith("agent-"):
         return agent_directory(settings, daemon.removeprefix("agent-")) / "agent.toml"
     if daemon == "names":
         return settings.directory / NAME_SERVER / "names.toml"
-    return settings.directory / daemon / ("controller.toml" if daemon == "controller" else "odysseyd.toml")
+    return settings.directory / daemon / (f"{daemon}.toml" if daemon in ("controller", "web") else "odysseyd.toml")
 
 
 def configure(settings: Settings, daemon: str, changes: Changes) -> None:
@@ -107,8 +111,9 @@ def prepare(settings: Settings) -> None:
             value = secrets.token_urlsafe(PASSWORD_BYTES)
             for host in settings.hosts:
                 _write_private(agent_directory(settings, host) / "secrets" / platform / name, value + "\n")
-    if not pki_directory(settings, "names").exists():
-        CertificateAuthority.load(ca_directory(settings)).issue("names", "names", pki_directory(settings, "names"))
+    for role, hosts in {"names": (), "web": ("127.0.0.1", "localhost")}.items():
+        if not (folder := pki_directory(settings, role)).exists():
+            CertificateAuthority.load(ca_directory(settings)).issue(role, role, folder, hosts=hosts)
     nameserver.prepare(settings)
     _write_configs(settings)
 
@@ -118,6 +123,7 @@ def _write_configs(settings: Settings) -> None:
         **{name: odysseyd_config(settings, name) for name in settings.orchestrators},
         "controller": controller_config(settings),
         "names": names_config(settings),
+        "web": web_config(settings),
         **{f"agent-{host}": agent_config(settings, host) for host in settings.hosts},
     }
     for daemon, tables in configs.items():
@@ -137,7 +143,7 @@ def changed(tables: Mapping[str, Table], changes: Changes) -> Mapping[str, Table
 
 def forget(settings: Settings) -> None:
     """Remove the cluster: certificates, secrets, the daemons' and the switches' state. Logs stay."""
-    names = ("odysseyd", *SEVERAL, "database", "controller", NAME_SERVER, "pki", *settings.switches)
+    names = ("odysseyd", *SEVERAL, "database", "controller", "web", NAME_SERVER, "pki", *settings.switches)
     parts = [settings.directory / name for name in names]
     for part in [*parts, *(agent_directory(settings, host) for host in settings.hosts)]:
         if not part.exists():
@@ -191,6 +197,35 @@ def names_config(settings: Settings) -> Mapping[str, Table]:
             "api_key_file": str(nameserver.places(settings).api_key),
         }
     }
+
+
+def web_config(settings: Settings) -> Mapping[str, Table]:
+    """Configuration of odyssey-web; read by `web.config`. Its socket it gets from `lab/listening.py`."""
+    return {
+        "web": {
+            "orchestrators": [f"tls:{server}" for server in settings.servers()],
+            "state_dir": str(settings.directory / "web" / "state"),
+            "pki_dir": str(pki_directory(settings, "web")),
+        }
+    }
+
+
+def web_port(settings: Settings) -> int:
+    """Where the page is on this machine's loopback, until the lab goes down; only the usual lab gets the usual port."""
+    file = settings.directory / "web" / "port"
+    if not file.exists():
+        # Below those that the kernel hands out, so that nobody takes it while the daemon restarts.
+        others = random.sample(range(WEB_PORT + 1, WEB_PORT + 1000), 20)
+        _write(file, str(next(filter(_is_free, [WEB_PORT, *others] if settings.prefix == DEFAULT_PREFIX else others))))
+    return int(file.read_text(encoding="ascii"))
+
+
+def _is_free(port: int) -> bool:
+    try:
+        socket.create_server(("127.0.0.1", port)).close()
+    except OSError:
+        return False
+    return True
 
 
 def agent_config(settings: Settings, host: str) -> Mapping[str, Table]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""The daemons of the lab: `odysseyd` (or `o1` to `o3`), `controller`, each `agent-HOST`, and those of DNS."""
+"""The daemons of the lab: `odysseyd` (or `o1` to `o3`), `controller`, `web`, each `agent-HOST`, and those of DNS."""
 
 from __future__ import annotations
 
@@ -60,6 +60,7 @@ class Daemons:
         self._processes: Mapping[str, Process] = {
             **{name: self._management(name, "odysseyd") for name in settings.orchestrators},
             "controller": self._management("controller", "odyssey-controller"),
+            "web": self._management("web", "odyssey-web"),
             **agents,
             **(of_dns := self._of_dns()),
         }
@@ -84,6 +85,9 @@ class Daemons:
     def start(self, name: str) -> int:
         """Start a daemon unless it runs; return its process number. It may take a moment until it serves."""
         process = replace(self._process(name), environment=self.environments.get(name, {}))
+        if name == "web":
+            outside = (sys.executable, "-I", str(ROOT / "lab/listening.py"), str(bootstrap.web_port(self._settings)))
+            process = replace(process, argv=(*outside, *process.argv))
         if name not in SEVERAL:
             return processes.start(process)
         if self.pid(name) is None:
@@ -142,7 +146,7 @@ class Daemons:
 
     def wait_connected(self) -> None:
         """Wait until all participants are connected to odysseyd. Raises LabError that says who is not."""
-        wanted = {"controller", "names", *self._settings.hosts}
+        wanted = {"controller", "names", "web", *self._settings.hosts}
         missing: set[str] = set(wanted)
 
         def all_there() -> bool:
@@ -204,7 +208,7 @@ class Daemons:
             raise LabError(f"there is no daemon {name}; there are {', '.join(self.names)}") from None
 
     def _management(self, name: str, program: str) -> Process:
-        """An orchestrator or the controller."""
+        """An orchestrator, the controller or odyssey-web."""
         config = bootstrap.config_file(self._settings, name)
         place = name if name in SEVERAL else "mgmt"
         return self._daemon(name, config.parent, place, [program, "--config", str(config)])

@@ -236,7 +236,7 @@ class Lab:
             self.database.up()
             progress(f"the database is up: {self.database.create(bootstrap.DATABASE)}")
         first = self.settings.orchestrators[0]
-        for name in (first, "controller", *self.daemons.of_dns):
+        for name in (first, "controller", "web", *self.daemons.of_dns):
             self.daemons.start(name)
         self.daemons.wait_served(first)
         self.daemons.wait_led()

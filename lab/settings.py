@@ -25,6 +25,7 @@ RDMP_PORT = 7420
 ENROL_PORT = 7421
 EXCHANGE_PORT = 7422
 OPENFLOW_PORT = 6653
+WEB_PORT = 7443
 METRICS_PORTS = {"odysseyd": 9463, "controller": 9464, "agent": 9465}
 DATABASE_PORTS = {"postgresql": (5432, 5433), "mongodb": (27017, 27018, 27019)}
 

@@ -52,6 +52,10 @@ class OrchestratorLimits:
     """Events that the log keeps."""
     events_max_age: float = 30 * 86400.0
     """How old a kept event may become."""
+    link_life: float = 60.0
+    """How long a link of `odysseyctl web` is good."""
+    web_session_life: float = 12 * 3600.0
+    """How long a browser stays signed in."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,7 +33,9 @@ from odyssey.api.runs import Runs
 from odyssey.api.scaling import Scaling
 from odyssey.api.scaling_events import ScalingEvents
 from odyssey.api.secrets import Secrets
+from odyssey.api.sessions import WebSessions
 from odyssey.api.settling import Settling
+from odyssey.api.view import Views
 from odyssey.api.volumes import Volumes
 from odyssey.audit.recorder import STRANGER
 from odyssey.config import Config
@@ -171,11 +173,13 @@ class Leader:
             lambda: engine.cut,
         )  # fmt: skip
         calls = ServiceCalls(engine, self.roles)
+        deciding, scaling = Deciding(self.decider, self.events), Scaling(self.scaler, self.decider, questions)
+        views = Views(hub, engine, questions, self.events, alarms, scaling, deciding, self.roles)
+        self.works.append(views.lookout.run)
         self.parts += [
             calls, Secrets(view, questions, self.couriers, calls), alarms, self.bus, cabling, self.queries,
             Fabric(view, questions, alarms), Volumes(view, questions), ImageQueries(view, questions, self.images),
-            EventQueries(self.events), Deciding(self.decider, self.events),
-            Scaling(self.scaler, self.decider, questions), Checkup(view, questions, hub, alarms),
+            EventQueries(self.events), deciding, scaling, views, Checkup(view, questions, hub, alarms),
             Names(view, self.naming),
         ]  # fmt: skip
         alarms.sources.append(self.naming.alarms)
@@ -193,7 +197,11 @@ class Leader:
 
     def _wire_access(self) -> None:
         access = Access(self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store))
-        self.parts.append(access)
+        web = WebSessions(
+            self.api, self.hub, self.sessions, self.revocations, self.audit.recorder, self.config.limits,
+            lambda: self.issuer.trust.urgent,
+        )  # fmt: skip
+        self.parts += [access, web]
         self.works += [access.notices.run, lambda: self.sessions.sweep(self.hub.identity.subject)]
 
     def _wire_audit(self) -> None:
@@ -223,7 +231,8 @@ class Leader:
     def _wire_renewal(self) -> None:
         hub, store, issuer = self.hub, self.store, self.issuer
         renewals = self.renewals = Renewals(issuer, self.revocations, hub, store, self.halt)
-        rotation = self.rotation = Rotation(issuer, renewals, hub, store, self.view, self.questions, self.halt)
+        rotation = Rotation(issuer, renewals, hub, store, self.view, self.questions, self.halt, self.sessions)
+        self.rotation = rotation
         hub.gate.checks.append(renewals.admit)
         self.parts += [renewals, rotation]
         self.alarms.sources += [renewals.alarms, rotation.alarms]

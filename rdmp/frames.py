@@ -111,7 +111,7 @@ def parse(body: bytes) -> dict[str, Any]:
         raise FrameError("bad_message", f"a message is not strict JSON: {error}") from error
     if not isinstance(value, dict):
         raise FrameError("bad_message", f"a message must be a JSON object; found {type(value).__name__}")
-    if brackets > MAX_DEPTH and _depth(value) > MAX_DEPTH:
+    if brackets > MAX_DEPTH and depth(value) > MAX_DEPTH:
         raise FrameError("bad_message", f"a message is nested deeper than {MAX_DEPTH}")
     if _SURROGATE.search(body):
         _no_surrogate(value)
@@ -146,11 +146,11 @@ def _no_surrogate(value: Any) -> None:
         raise FrameError("bad_message", "a text holds a lone surrogate") from error
 
 
-def _depth(value: Any) -> int:
+def depth(value: Any) -> int:
     deepest, stack = 0, [(value, 1)]
     while stack:
-        node, depth = stack.pop()
+        node, level = stack.pop()
         children = node.values() if isinstance(node, dict) else node
-        deepest = max(deepest, depth)
-        stack.extend((child, depth + 1) for child in children if isinstance(child, dict | list))
+        deepest = max(deepest, level)
+        stack.extend((child, level + 1) for child in children if isinstance(child, dict | list))
     return deepest

@@ -27,3 +27,8 @@ def harmless(text: str) -> str:
 def is_visible(char: str) -> bool:
     """Tell whether a character does nothing but show itself."""
     return unicodedata.category(char) not in {"Cc", "Cf", "Cs"}
+
+
+def clean(text: str) -> str:
+    """`text` as one line that does nothing to the terminal, whoever sent it."""
+    return harmless(text).replace("\n", " ").replace("\t", " ")

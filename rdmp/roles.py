@@ -30,6 +30,7 @@ ROLES: Mapping[str, Role] = {
     "controller": Role(participates=True, named="many", renews="itself"),
     "netconf": Role(participates=True, named="one", renews="itself"),
     "names": Role(participates=True, named="one", renews="itself"),
+    "web": Role(renews="itself"),  # speaks for people who are signed in at the page, and has no rights of its own
     "operator": Role(renews="command"),
     "user": Role(joins=False),  # a person who has signed in: counts only with a session
     "publisher": Role(renews="command"),

@@ -47,3 +47,17 @@ def plural(count: int, singular: str) -> str:
     """`1 node`, `2 nodes`, `2 switches`."""
     ending = "" if count == 1 else "es" if singular.endswith(("ch", "s", "x")) else "s"
     return f"{count} {singular}{ending}"
+
+
+def seconds(value: float) -> str:
+    """A duration: `17 ms`, `1.8 s`, `12 s`, `3 min 5 s`, `2 h 4 min`, `3 d 1 h`."""
+    if value < 0.9995:
+        return f"{value * 1000:.0f} ms"
+    if value < 10:
+        return f"{value:.1f} s"
+    whole = int(value)
+    for size, unit, smaller_size, smaller in ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s")):
+        if whole >= size:
+            rest = whole % size // smaller_size
+            return f"{whole // size} {unit}" + (f" {rest} {smaller}" if rest else "")
+    return f"{whole} s"

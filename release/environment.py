@@ -13,7 +13,7 @@ from lab.shell import LabError, Progress, run
 from release.history import Sources
 
 PLACE = Path("/usr/lib/odyssey")
-HOUSES = ("agents", "controller", "names", "odyssey", "rdmp", "schemas")
+HOUSES = ("agents", "controller", "names", "odyssey", "rdmp", "schemas", "web")
 INSTALL_TIMEOUT = 900.0
 """Seconds to fetch and compile all libraries: 30 from a near mirror."""
 

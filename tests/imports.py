@@ -25,6 +25,7 @@ ALLOWED: Mapping[str, frozenset[str]] = {
     "controller": frozenset({"rdmp", "schemas"}),
     "agents": frozenset({"rdmp", "schemas"}),
     "names": frozenset({"rdmp", "schemas"}),
+    "web": frozenset({"rdmp", "schemas"}),
     "lab": frozenset({"odyssey", "rdmp", "schemas"}),
     "release": frozenset({"lab"}),
     "node": frozenset(),
@@ -46,10 +47,12 @@ CONFINED: Mapping[str, tuple[str, ...]] = {
     "dns": ("names.client",),
     "microesb": ("odyssey.services",),
     "jsocket": ("rdmp.blocking",),
+    "starlette": ("web",),
+    "uvicorn": ("web.server",),
 }
 
 #: Libraries that no house may import: they serve the tests.
-TESTS_ONLY = frozenset({"pika", "pytest", "hypothesis", "tests"})
+TESTS_ONLY = frozenset({"pika", "playwright", "pytest", "hypothesis", "tests"})
 
 LICENCE_LINE = "# SPDX-License-Identifier: AGPL-3.0-or-later"
 

@@ -7,7 +7,7 @@ Names follow https://prometheus.io/docs/practices/naming/: base units, ``_total`
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -21,6 +21,7 @@ class Snapshot:
 
     counters: Json
     fabric: Json
+    readings: Mapping[str, int] = field(default_factory=dict)
 
 
 _Kind = tuple[str, str]
@@ -79,6 +80,11 @@ def families(snapshot: Snapshot) -> Iterator[Metric]:
     switches = [((name,), one) for name, one in counters["switches"].items()]
     yield from _amounts("switch", ("switch",), _FRAGMENTS, switches)
     yield from _switches(snapshot.fabric)
+    text = "Times that a switch was asked for all of its entries, or for those that count traffic."
+    readings = CounterMetricFamily("odyssey_switch_readings", text, labels=("entries",))
+    for entries, count in snapshot.readings.items():
+        readings.add_metric((entries,), count)
+    yield readings
 
 
 def _amounts(

@@ -8,6 +8,7 @@ import base64
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
+from controller.answers.traffic import Traffic
 from controller.answers.views import Views
 from controller.cables.borders import peer_of
 from controller.cables.cabling import FAULTS, Heard, Nic
@@ -52,6 +53,7 @@ class Queries:
             "verify": self.views.verify,
             "capacity": self.views.capacity,
             "counters": self.views.counters,
+            "traffic": Traffic(switches).rates,
         }
 
     async def call(self, method: str, params: Json, progress: Progress = _untold) -> Json:

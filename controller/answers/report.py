@@ -70,11 +70,11 @@ def _ports(
         row: Json = {"port": number, "attached": what.to_json(), **port_json(state, after.get(number))}
         row["up"] = row["up"] if states is not None else None  # nobody knows
         row["wrongCable"] = wrong_cables.get(SwitchPort(switch, number))
-        rows.append(row | _load(before.get(number), after.get(number)))
+        rows.append(row | load(before.get(number), after.get(number)))
     return rows
 
 
-def _load(before: PortCounters | None, after: PortCounters | None) -> Json:
+def load(before: PortCounters | None, after: PortCounters | None) -> Json:
     """Return the load between two readings; none where a port is new or its counters began anew."""
     seconds = after.seconds - before.seconds if before is not None and after is not None else 0.0
     if before is None or after is None or seconds <= 0:

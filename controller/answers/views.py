@@ -200,7 +200,7 @@ class Views:
         nodes = found["nodes"]
         if len(nodes) > MAX_COUNTED_NODES:
             found["nodes"] = dict(itertools.islice(nodes.items(), MAX_COUNTED_NODES))
-        return {**found, "truncated": max(0, len(nodes) - MAX_COUNTED_NODES)}
+        return {**found, "time": time.time(), "truncated": max(0, len(nodes) - MAX_COUNTED_NODES)}
 
     async def _counters(self) -> dict[str, Any]:
         await self.refresh()
@@ -210,7 +210,8 @@ class Views:
         """Return what metrics are made of."""
         names = [name for name in self._ledger().compilation.tables if self._switches.connection(name) is not None]
         counted = await self._counters()
-        return Snapshot(counted, self._report(names, {}, await self._port_counters(names)))
+        report = self._report(names, {}, await self._port_counters(names))
+        return Snapshot(counted, report, dict(self._switches.readings))
 
     async def refresh(self) -> None:
         """Read the counters of every switch whose last reading is too old."""

@@ -255,6 +255,7 @@ _KINDS: Mapping[int, Kind] = {kind.value: kind for kind in Kind}
 
 OUR_TAG = 0x0D  # first byte of every cookie and group id of ours
 GENERATION_MASK = (1 << 16) - 1  # of a cookie
+COOKIE_KIND_MASK = ((1 << 16) - 1) << 48  # tag and kind
 COOKIE_OWNER_MASK = ((1 << 48) - 1) << 16  # tag, kind and owner; not the generation
 
 

@@ -149,9 +149,8 @@ def counters_json(tally: Tally, compilation: Compilation) -> dict[str, Any]:
         place = {**_named(binding.network), "host": binding.host, "phase": binding.phase.value}
         found["nodes"][node] = place | _amounts(get, f"binding/{node}", Use.SENT, Use.RECEIVED, Use.DRAINED)
     for key, policy in intent.policies.items():
-        ends = _ends(policy)
         uses = (Use.OPENED, Use.RETURNED, Use.REPORTED, Use.TURNED)
-        found["dependencies"][key] = ends | _amounts(get, key, *uses)
+        found["dependencies"][key] = ends(policy) | _amounts(get, key, *uses)
     for key in intent.networks:
         found["networks"][key] = _named(key) | _amounts(get, f"network/{key}", Use.DENIED)
     for name in inventory.borders:
@@ -164,7 +163,7 @@ def counters_json(tally: Tally, compilation: Compilation) -> dict[str, Any]:
     return found
 
 
-def _ends(policy: Policy) -> dict[str, str]:
+def ends(policy: Policy) -> dict[str, str]:
     """Return who opens connections to whom; no two policies of a platform have the same ends."""
     if policy.looks_up:
         return {"from": policy.source, "to": "resolver"}

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
@@ -50,6 +51,8 @@ class Switches:
         self._publish = publish
         self._verify_seconds = verify_seconds
         self.tally = Tally()
+        self.readings = Counter[str](all=0, traffic=0)
+        """How often a switch was asked for all of its entries, and for those of policies."""
         self.ports = PortWatch(lambda: target().intent.inventory, publish)
         self._target = Rerouting(target, self.ports, self.bring_all).target
         self.admission = Admission(publish)
@@ -242,6 +245,7 @@ class Switches:
             connection.channel.close(f"the controller failed: {type(error).__name__}: {error}")
 
     def _count(self, name: str, reading: FlowReading) -> None:
+        self.readings["all"] += 1
         self.tally.add(name, reading.entries, self._target())
 
     def _tables(self, name: str) -> TableSet:

@@ -77,7 +77,7 @@ class World:
         resolver = {"border": BORDER, "address": RESOLVER}
         self.rules: tuple[Rule, ...] = rules_of(platform, *others, resolver=resolver)
         self.agents = tuple(f"agent-{host}" for host in lab.settings.hosts)
-        self.daemons = ("odysseyd", "controller", "names", *self.agents)
+        self.daemons = ("odysseyd", "controller", "names", "web", *self.agents)
 
     async def ask(self, method: str, params: Mapping[str, Any] | None = None) -> Mapping[str, Any]:
         """One RPC to odysseyd over its Unix socket. Raises `RpcError` (also if nobody listens)."""

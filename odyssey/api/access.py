@@ -24,6 +24,7 @@ _REMAINS = {
     "switch": "it goes on forwarding, and while it is in use nothing can be changed until it is back",
     "netconf": "it keeps the logins of the switches; if they were stolen, change them",
     "names": "DNS answers as it was left; if its machine was broken into, the zones need new keys (docs/names.md)",
+    "web": "if its machine was broken into, end the sessions that it has seen: odysseyctl session ls",
     "orchestrator": f"members still obey it, and it keeps the login of the store; {_STOLEN}",
 }
 """What a revocation does not take from a role."""

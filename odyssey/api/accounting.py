@@ -15,13 +15,13 @@ from odyssey.orchestrator.calls import concerns
 from odyssey.state.store import encode
 
 QUESTIONS = (
-    *READING, "bus.status", "bus.peers", "bus.tx", "bus.trace", "secret.hosts", "audit.head", "audit.read",
-    "certificate.watch", "standby.report", "store.compare",
+    *READING, "bus.status", "bus.peers", "bus.tx", "secret.hosts", "audit.head", "audit.read",
+    "certificate.watch", "standby.report", "store.compare", "web.announce", "session.call",
 )  # fmt: skip
-"""They change nothing, unless their `effect` says so."""
+"""They change nothing, unless their `effect` says so. What `session.call` leads to is a call of its own."""
 OWN_RECORDS = frozenset({
     "service.call", "secret.set", "token.create", "tx.resolve", "audit.sign", "audit.archive", "ca.revoke", "ca.rotate",
-    "certificate.renew", "session.end", "store.doubt", "store.settle",
+    "certificate.renew", "session.open", "session.close", "session.end", "store.doubt", "store.settle",
 })  # fmt: skip
 """They put their record into the commit that does the deed."""
 _ON = ("platform", "network", "node", "switch", "host", "role", "name", "subject", "id")

@@ -62,9 +62,10 @@ class Deciding:
     async def rollouts(self, _: Asked) -> Answer:
         """How far each network has come, without the revisions."""
         state = self._decider.state()
-        return {"rollouts": [self._standing(state, key) for key in sorted(state.networks)]}
+        return {"rollouts": [self.standing(state, key) for key in sorted(state.networks)]}
 
-    def _standing(self, state: Snapshot, key: str) -> Mapping[str, Any]:
+    def standing(self, state: Snapshot, key: str) -> Mapping[str, Any]:
+        """How far the rollout of a network has come."""
         rollout = state.rollout(key)
         nodes = [node.revision for node in state.nodes_of(key) if node.phase != DRAINING]
         return {
@@ -81,7 +82,7 @@ class Deciding:
         if key not in state.networks:
             meant = similar(key, state.networks)
             raise RpcError("not_found", f"there is no network {key} (odysseyctl network ls){meant}")
-        return {**self._standing(state, key), "revisions": _revisions(state, key)}
+        return {**self.standing(state, key), "revisions": _revisions(state, key)}
 
     @answers("deciding.resume", effect="changes")
     async def resume(self, _: Asked) -> Answer:

@@ -13,7 +13,7 @@ from odyssey.api.accounting import carry_out, is_question, named
 from odyssey.api.inside import Inside
 from odyssey.api.method import Answer, Asked, Method, Params, Progress, Rpc, answers, methods_of
 from odyssey.api.publishing import misuse
-from odyssey.api.roles import AccessRole, Forbidden, Permission, authorise, permits
+from odyssey.api.roles import AccessRole, Forbidden, Permission, Visitor, authorise, from_the_page, permits
 from odyssey.api.scaling_events import PREFIX, ScalingEvents, check_topic
 from odyssey.audit.recorder import STRANGER, Recorder
 from odyssey.orchestrator.engine import Engine
@@ -172,6 +172,8 @@ class Api(RpcHandler):
     def _admit(self, peer: Caller, rpc: Rpc, params: Params) -> None:
         if rpc.scope != "itself":
             authorise(peer, Permission(rpc.name, *self._concerned(rpc, params)), self._roles)
+        if isinstance(peer, Visitor) and not from_the_page(rpc.name):
+            raise RpcError("forbidden", f"{rpc.name} cannot be called from the page; use odysseyctl")
         if rpc.effect == "changes":
             self._halt.check()
         elif rpc.effect == "writes":

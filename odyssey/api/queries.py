@@ -11,6 +11,7 @@ from typing import Any
 
 from odyssey.api.alarms import Alarms
 from odyssey.api.method import Answer, Asked, Params, answers
+from odyssey.model.naming import wanted_document
 from odyssey.model.platform import RESOURCES
 from odyssey.model.state import WEIGHT
 from odyssey.orchestrator.calls import CallBook
@@ -221,7 +222,7 @@ class Queries:
         name = asked.params["platform"]
         document = self._document(f"platform/{name}", f"there is no platform {name} (odysseyctl platform ls)")
         return {
-            "platform": name, "document": document,
+            "platform": name, "document": self._view.documents.get(wanted_document(name), document),
             "networks": self._networks(name), "nodes": await self._nodes({"platform": name}),
         }  # fmt: skip
 

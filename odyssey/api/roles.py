@@ -13,7 +13,8 @@ from rdmp.rpc import RpcError
 from rdmp.tls import Caller
 
 _GROUP = "group"
-_KINDS = (*ROLES, _GROUP)
+WEB = "web"
+_KINDS = (*(name for name in ROLES if name != WEB), _GROUP)
 
 
 class Subject(Protocol):
@@ -24,6 +25,13 @@ class Subject(Protocol):
 
     @property
     def name(self) -> str: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Visitor(Caller):
+    """A person at the page. One who is `read_only` may do what its roles allow of `READING`, and no more."""
+
+    read_only: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,13 +113,12 @@ class Forbidden(RpcError):
     """The subject lacks a permission; the text names both."""
 
     def __init__(self, subject: Subject, permission: Permission) -> None:
-        super().__init__(
-            "forbidden",
-            f"{subject.role}/{subject.name} has no permission for {permission}: "
+        why = _barred(subject, permission) or (
             f"a role must allow service {permission.service!r}"
             + (f", platform {permission.platform!r}" if permission.platform else "")
-            + (f", network {permission.network!r}" if permission.network else ""),
+            + (f", network {permission.network!r}" if permission.network else "")
         )
+        super().__init__("forbidden", f"{subject.role}/{subject.name} has no permission for {permission}: {why}")
         self.permission = permission
 
 
@@ -120,7 +127,8 @@ _TOPICS = {"agent": "node", "controller": "switch"}
 _PARTICIPANT = ("participant:*", "publish:participant.*")
 READING = (
     "status", "*.list", "*.show", "*.get", "logs", "fabric.*", "switch.flows", "switch.ports", "switch.cabling",
-    "netconf.diff", "netconf.backups", "names.check", "event.range", "*.explain", "subscribe:*",
+    "netconf.diff", "netconf.backups", "names.check", "event.range", "*.explain", "bus.trace",
+    "subscribe:*",
 )  # fmt: skip
 """What only looks: `@reading` in the services of a role document stands for it. A probe of a switch is not among it."""
 _READING_WORD = "@reading"
@@ -144,7 +152,23 @@ def authorise(subject: Subject, permission: Permission, roles: Iterable[AccessRo
 
 def permits(subject: Subject, permission: Permission, roles: Iterable[AccessRole]) -> bool:
     """Whether one of `roles` allows `permission` to `subject`."""
+    if _barred(subject, permission):
+        return False
     return any(role.held_by(subject) and any(one.covers(permission) for one in role.allow) for role in roles)
+
+
+def _barred(subject: Subject, permission: Permission) -> str:
+    """Why no role can give a permission; empty if one could."""
+    if subject.role == WEB:
+        return "odyssey-web has no rights of its own"
+    if isinstance(subject, Visitor) and subject.read_only and not _matches(READING, permission.service):
+        return "this session is read-only"
+    return ""
+
+
+def from_the_page(method: str) -> bool:
+    """Whether a browser may call a method at all. A stolen cookie makes no token, certificate, export or session."""
+    return method == "service.call" or (_matches(READING, method) and not method.startswith("session."))
 
 
 def roles_from_documents(documents: Mapping[str, Mapping[str, Any]]) -> tuple[AccessRole, ...]:

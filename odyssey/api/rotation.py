@@ -22,6 +22,7 @@ from odyssey.orchestrator.questions import Questions
 from odyssey.planning.participants import PARTICIPANTS, expected
 from odyssey.security.ca import CaError, CertificateAuthority
 from odyssey.security.renewal import LOOK_SECONDS, Issuer
+from odyssey.security.sessions import Sessions
 from odyssey.security.trust import KEY, Held, Trust, lack
 from odyssey.state import tokens
 from odyssey.state.audit import account
@@ -46,8 +47,9 @@ class Rotation:
 
     def __init__(
         self, issuer: Issuer, renewals: Renewals, hub: Hub, store: Store, view: StateView, questions: Questions,
-        halt: Halt,
+        halt: Halt, sessions: Sessions,
     ) -> None:  # fmt: skip
+        self._sessions = sessions
         self._issuer = issuer
         self._renewals = renewals
         self._hub = hub
@@ -240,6 +242,8 @@ class Rotation:
         if trust.signer() != before.signer() or before.urgent:
             # Tokens pin the CA that signed before, and a thief of its key may have made some.
             steps += [Set(one.key, None) for one in await self._store.list(tokens.PREFIX)]
+        if trust.urgent or before.urgent:  # and may have signed in
+            await self._sessions.end(lambda _: True, subject)
         await self._store.commit(Set(KEY, asdict(trust)), steps)
         _log.info("rotation to %s: %s", name, text)
         self._hub.changed()

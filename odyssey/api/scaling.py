@@ -12,6 +12,7 @@ from odyssey.deciding.recommendations import Demand, watched
 from odyssey.deciding.scaling import Window
 from odyssey.model.naming import network_key
 from odyssey.model.platform import Network
+from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import STANDBY, NodeState
 from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.questions import Questions, each
@@ -43,7 +44,7 @@ class Scaling:
         standings, last = self._scaler.standings, self._scaler.last.get(key)
         needed = (other for other in network.depends_on if other in standings and other.startswith(f"{platform}/"))
         return {
-            **self._network(network),
+            **self.standing(network, state),
             "rules": [_rule(window) for window in standings[key].windows] if key in standings else [],
             "nodes": [self._node(network, node) for node in state.nodes_of(key)],
             "atLeast": self._scaler.load.demands.get(key, Demand()).at_least,
@@ -51,8 +52,9 @@ class Scaling:
             "last": last and {"at": last.at, "from": last.goal.was, "to": last.goal.count, "workflow": last.workflow},
         }
 
-    def _network(self, network: Network) -> Answer:
-        state, key = self._decider.state(), network.key
+    def standing(self, network: Network, state: Snapshot) -> Answer:
+        """How many nodes a network has and shall have, and why."""
+        key = network.key
         standing, hold = self._scaler.standings.get(key), state.networks[key].hold
         return {
             "network": key, "automatic": standing is not None, "min": network.scale.min, "max": network.scale.max,
@@ -81,7 +83,7 @@ class Scaling:
             network for name, platform in sorted(state.platforms.items()) for network in platform.networks.values()
             if asked.params.get("platform", name) == name and asked.params.get("network", network.name) == network.name
         ]  # fmt: skip
-        rows = [self._network(network) for network in networks]
+        rows = [self.standing(network, state) for network in networks]
         nodes = [node for network in networks for node in state.nodes_of(network.key)]
         hosts = {node.host for node in nodes} & self._questions.agents()
         told = await each(hosts, lambda host: self._questions.try_ask(host, "usage", {}, USAGE_SECONDS))

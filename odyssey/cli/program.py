@@ -33,7 +33,7 @@ VARIABLE = "_ODYSSEYCTL_COMPLETE"
 _COMMANDS = (
     "platform", "network", "rollout", "node", "exec", "run", "logs", "cp", "explain", "volume", "image", "secret",
     "host", "deciding", "inventory", "switch", "netconf", "names", "fabric", "path", "events", "tx", "call", "bus",
-    "status", "top", "store", "ca", "session", "audit", "setup", "join", "doctor", "completion",
+    "status", "top", "web", "store", "ca", "session", "audit", "setup", "join", "doctor", "completion",
 )  # fmt: skip
 """The commands in the order of `--help`; each is a name in the module of `odyssey.cli.commands` that is called so."""
 _ELSEWHERE = {"call": "odyssey.cli.commands.tx", "run": "odyssey.cli.commands.exec", "lab": "lab.commands"}

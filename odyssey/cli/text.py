@@ -9,15 +9,12 @@ from collections.abc import Collection, Iterable, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from rdmp.printable import harmless, is_visible
+from rdmp.printable import clean as clean
+from rdmp.printable import is_visible
 from rdmp.texts import plural as plural
+from rdmp.texts import seconds as seconds
 
 NONE = "-"
-
-
-def clean(text: str) -> str:
-    """`text` as one line that does nothing to the terminal, whoever sent it."""
-    return harmless(text).replace("\n", " ").replace("\t", " ")
 
 
 def cell(value: Any) -> str:
@@ -64,20 +61,6 @@ def _escaped(text: str) -> str:
     if text.isascii():
         return text.replace("\x7f", "\\u007f")
     return "".join(char if char == "\n" or is_visible(char) else json.dumps(char)[1:-1] for char in text)
-
-
-def seconds(value: float) -> str:
-    """A duration: `17 ms`, `1.8 s`, `12 s`, `3 min 5 s`, `2 h 4 min`, `3 d 1 h`."""
-    if value < 0.9995:
-        return f"{value * 1000:.0f} ms"
-    if value < 10:
-        return f"{value:.1f} s"
-    whole = int(value)
-    for size, unit, smaller_size, smaller in ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s")):
-        if whole >= size:
-            rest = whole % size // smaller_size
-            return f"{whole // size} {unit}" + (f" {rest} {smaller}" if rest else "")
-    return f"{whole} s"
 
 
 def size(value: int) -> str:

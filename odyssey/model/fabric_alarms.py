@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.naming import CONTROLLER, is_controller
-from odyssey.model.sight import Sight, Silence, port_subject, shortened
-from rdmp.texts import plural
+from odyssey.model.sight import Json, Sight, Silence, because, port_subject, shortened
+from rdmp.texts import named, plural
 
 CABLE_FAULTS = frozenset({"wrong", "narrow", "unexpected", "dead"})
 """States of a cable that somebody must look at."""
@@ -104,10 +104,20 @@ def ports(sight: Sight) -> Iterator[Alarm]:
         far = attached["at"].removeprefix("port ") if attached["kind"] == "switch" else ""
         yield Alarm(
             Severity.CRITICAL if cut else Severity.MAJOR, key,
-            f"port {key.removeprefix('port/')} ({hangs}) {why}" + (": nothing passes this border" if cut else ""),
+            f"port {key.removeprefix('port/')} ({hangs}) {why}" + because(_without(sight, attached, cut=cut)),
             "look at the cable and at what is at both of its ends" if port.get("exists", True) else _NO_PORT,
             affects=(port_subject(attached["name"], far),) if far else (),
         )  # fmt: skip
+
+
+def _without(sight: Sight, attached: Json, *, cut: bool) -> str:
+    """What it means for a host or a border that one of its ports is down."""
+    if cut:
+        return "nothing passes this border"
+    left = [key.removeprefix("port/") for key, port in sight.ports_to(attached["name"]) if port["up"]]
+    if attached["kind"] == "switch" or not left:
+        return ""
+    return f"{attached['name']} goes on over {named(left)}" + (", and has no cable to spare" if len(left) == 1 else "")
 
 
 def cables(sight: Sight) -> Iterator[Alarm]:

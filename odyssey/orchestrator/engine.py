@@ -75,6 +75,7 @@ class Engine:
         """Hosts on which nothing is to be started because nobody reaches them, and how that is known."""
         self.ill: Mapping[str, str] = {}
         """Nodes that were not healthy at the last look, and why."""
+        self.on_start: list[Callable[[Work], None]] = []
         self.on_end: list[Callable[[], None]] = []
         """Called whenever something that changed the state has ended, and has let go of its locks."""
 
@@ -199,6 +200,8 @@ class Engine:
             self._running[call_id] = work
             work.task = asyncio.create_task(self._work(work), name=f"call {call_id}")
             work.task.add_done_callback(lambda task: task.cancelled() or task.exception())  # its caller may be gone
+            for tell in self.on_start:
+                tell(work)
         return self._running[call_id]
 
     def _require_room(self) -> None:

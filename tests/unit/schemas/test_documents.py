@@ -17,13 +17,13 @@ from tests.unit.planning.worlds import ROOT, Json, inventory, network, opening, 
 METHODS = tuple(name for name in schemas.names() if name.endswith("-methods"))
 OURS = (
     "platform", "inventory", "service-call", "event", "netconf-operation", "agent-answers", *METHODS,
-    "scaling-event", "thresholds", "session", "revocation", "workflow", "audit-record", "certificate-answers",
+    "scaling-event", "thresholds", "session", "revocation", "workflow", "audit-record", "certificate-answers", "view",
 )  # fmt: skip
 
 OPEN = {
     "event": ("#/$defs/",), "controller-methods": ("#/$defs/nic", "#/$defs/lldp"), "agent-answers": ("#",),
     "audit-record": ("#",), "session": ("#",), "revocation": ("#",), "certificate-answers": ("#",),
-    "odysseyd-methods": ("#/properties/standby.report",),
+    "odysseyd-methods": ("#/properties/standby.report",), "view": ("#",),
 }  # fmt: skip
 """What programs tell each other of what they saw: it may grow."""
 

@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The calls that run and those that ended a moment ago, with their steps, for whoever did not make them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from odyssey.model.progress import ProgressModel
+from odyssey.model.sight import Json
+from odyssey.orchestrator.calls import concerns
+from odyssey.orchestrator.work import Work
+from rdmp.rpc import RpcError
+
+KEPT, KEPT_SECONDS = 50, 600.0
+"""So many calls that have ended are told of, for so long."""
+STEPS = 50
+"""Of one call, beginning with the one before that in work."""
+
+
+@dataclass(slots=True)
+class _Entry:
+    """Times are seconds since 1970."""
+
+    id: str
+    service: str
+    on: str
+    platform: str | None
+    by: str
+    own: bool
+    began: float
+    progress: ProgressModel = field(default_factory=ProgressModel)
+    state: str = "running"
+    error: Json = field(default_factory=dict)
+    ended: float | None = None
+
+    def to_json(self) -> Json:
+        steps = self.progress.steps
+        first = max(0, min(sum(step.over for step in steps) - 1, len(steps) - STEPS))
+        reasons = [self.error.get("message", ""), *(fault["message"] for fault in self.error.get("faults", ()))]
+        return {
+            "id": self.id, "service": self.service, "on": self.on, "by": self.by, "state": self.state,
+            "began": self.began, "ended": self.ended, "code": self.error.get("code"),
+            "reason": self.progress.text if self.state == "running" else "\n".join(reasons), "of": len(steps),
+            "steps": [
+                {"step": one.number, "title": one.title, "state": self._state(one.state, over=one.over), "tx": one.tx,
+                 "waitsFor": one.waits_for() if self.ended is None else [], "note": "" if one.over else one.note}
+                for one in steps[first : first + STEPS]
+            ],
+        }  # fmt: skip
+
+    def _state(self, state: str, *, over: bool) -> str:
+        """A last step that only waits does not tell its own end."""
+        return "finished" if self.state == "done" and not over else state
+
+
+class Diary:
+    """Watches each call as its caller does. It is lost with the process: the store has the answers (`call.show`)."""
+
+    def __init__(self, changed: Callable[[], None]) -> None:
+        self._changed = changed
+        self._entries: dict[str, _Entry] = {}
+        self._watching: set[asyncio.Task[None]] = set()
+
+    def begin(self, work: Work) -> None:
+        """For `Engine.on_start`."""
+        call, goal = work.call, work.call.goal or {}
+        if work.own:
+            service, platform = work.trigger["reason"], goal.get("platform")
+            on = "/".join(str(goal[key]) for key in ("platform", "network") if key in goal)
+        else:
+            service, system = call.request["SYSServiceID"], call.request["data"][0]["System"]
+            on = concerns(call.request)
+            platform = system.get("platform") or system.get("document", {}).get("platform")
+        self._entries.pop(call.id, None)
+        entry = _Entry(call.id, service, on, platform, call.by or call.subject, work.own, time.time())
+        self._entries[call.id] = entry
+        task = asyncio.create_task(self._watch(work, entry), name=f"diary of {call.id}")
+        self._watching.add(task)
+        task.add_done_callback(self._watching.discard)
+
+    async def _watch(self, work: Work, entry: _Entry) -> None:
+        async def hear(message: Mapping[str, Any]) -> None:
+            entry.progress.apply(message, time.monotonic())
+            self._changed()
+
+        try:
+            answer = await work.watch(hear)
+            entry.state, entry.error = answer["state"], answer.get("error") or {}
+        except Exception as error:  # the engine has logged it
+            known = error if isinstance(error, RpcError) else RpcError("internal", "a fault of odysseyd; see its log")
+            entry.state, entry.error = "failed" if work.call.transactions else "refused", known.to_json()
+        entry.ended = time.time()
+        if entry.own and entry.state in ("done", "refused"):  # events tell what it did, and alarms what it waits for
+            self._entries.pop(entry.id, None)
+        ended = sorted((one for one in self._entries.values() if one.ended), key=lambda one: one.ended or 0)
+        for old in ended[:-KEPT]:
+            del self._entries[old.id]
+        self._changed()
+
+    def calls(self, platform: str | None) -> list[Json]:
+        """Those of a platform, or all; the newest first."""
+        since = time.time() - KEPT_SECONDS
+        return [
+            one.to_json() for one in reversed(self._entries.values())
+            if platform in (None, one.platform) and (one.ended or since) >= since
+            and (one.progress.steps or not one.own)
+        ]  # fmt: skip

@@ -1,0 +1,172 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The page over HTTP: its files, sign-in, the view, and calls (docs/page.md, "HTTP")."""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import json
+import re
+from collections.abc import Mapping
+from http import HTTPStatus
+from pathlib import Path
+
+from starlette.applications import Starlette
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+from rdmp.frames import FrameError, depth, parse
+from rdmp.limits import MAX_CONTAINERS, MAX_DEPTH
+from rdmp.rpc import RpcError
+from web.config import Config
+from web.upstream import Json, Upstream
+from web.visits import Visit, Visits
+
+STATIC = Path(__file__).with_name("static")
+COOKIE = "__Host-odyssey"
+POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; "
+    "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types lit-html"
+)
+HEADERS = [
+    ("Content-Security-Policy", POLICY), ("X-Content-Type-Options", "nosniff"), ("Referrer-Policy", "same-origin"),
+    ("Cross-Origin-Opener-Policy", "same-origin"), ("Cross-Origin-Resource-Policy", "same-origin"),
+]  # fmt: skip
+"""Of every answer."""
+_CONTAINERS, _DEPTH = MAX_CONTAINERS // 10, MAX_DEPTH // 2
+"""Far below RDMP's limits, also when an answer quotes the request: beyond them the connection of all would end."""
+_PRIVATE = {"Cache-Control": "no-store"}
+_SECRET = re.compile(r"[A-Za-z0-9_-]{1,64}")
+_TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
+_STATUS: Mapping[str, HTTPStatus] = {
+    "session_ended": HTTPStatus.UNAUTHORIZED, "forbidden": HTTPStatus.FORBIDDEN, "index_changed": HTTPStatus.CONFLICT,
+    "too_large": HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "too_many_calls": HTTPStatus.TOO_MANY_REQUESTS,
+    "bad_message": HTTPStatus.BAD_REQUEST, "internal": HTTPStatus.INTERNAL_SERVER_ERROR,
+    **dict.fromkeys(("not_found", "unknown_method"), HTTPStatus.NOT_FOUND),
+    **dict.fromkeys(
+        ("peer_absent", "timeout", "stopping", "not_leading", "store_failed", "store_away", "certificate_ended",
+         "certificate_revoked"),
+        HTTPStatus.SERVICE_UNAVAILABLE,
+    ),
+}  # fmt: skip
+"""By the code of an RpcError; any other is a refusal of what was asked, 422."""
+
+
+class Routes:
+    """Handlers raise RpcError, which becomes the answer."""
+
+    def __init__(self, config: Config, upstream: Upstream) -> None:
+        self._most = config.request_bytes
+        self._upstream = upstream
+        self._visits = Visits(upstream, config.calls_per_session)
+        # In memory: no path of a request meets the disk, and an upgrade changes nothing under a running daemon.
+        files = (path for path in STATIC.rglob("*") if path.suffix in _TYPES)
+        self._files = {path.relative_to(STATIC).as_posix(): path.read_bytes() for path in files}
+        self._release = hashlib.sha256(repr(sorted(self._files.items())).encode()).hexdigest()[:16]
+
+    def application(self) -> Starlette:
+        """For an ASGI server."""
+        routes = [
+            Route("/session", self._sign_in, methods=["POST"]), Route("/session", self._sign_out, methods=["DELETE"]),
+            Route("/session", self._whose), Route("/api/view", self._view),
+            Route("/api/rpc/{method}", self._rpc, methods=["POST"]), Route("/{file:path}", self._file),
+        ]  # fmt: skip
+        return Starlette(routes=routes, exception_handlers={RpcError: _refusal})
+
+    async def _file(self, request: Request) -> Response:
+        name = request.path_params["file"] or "index.html"
+        if name not in self._files:
+            raise RpcError("not_found", "there is no such file; the page is at /")
+        headers = {"ETag": f'"{self._release}"', "Cache-Control": "no-cache"}
+        if request.headers.get("If-None-Match") == headers["ETag"]:
+            return Response(status_code=HTTPStatus.NOT_MODIFIED, headers=headers)
+        return Response(self._files[name], media_type=_TYPES[Path(name).suffix], headers=headers)
+
+    async def _sign_in(self, request: Request) -> Response:
+        code = (await self._body(request)).get("code")
+        if not isinstance(code, str) or not _SECRET.fullmatch(code):
+            raise RpcError("forbidden", "this link is damaged; `odysseyctl web` prints a new link")
+        opened = await self._upstream.call("session.open", {"code": code, "address": _address(request)})
+        await self._close(request)  # the browser forgets its cookie, and could never end that session
+        return _with_cookie(opened["session"], opened["seconds"])
+
+    async def _sign_out(self, request: Request) -> Response:
+        _require_own_origin(request)
+        await self._close(request)
+        return _with_cookie("", 0)
+
+    async def _close(self, request: Request) -> None:
+        if _SECRET.fullmatch(session := request.cookies.get(COOKIE, "")):
+            await self._upstream.call("session.close", {"session": session})
+
+    async def _whose(self, request: Request) -> Response:
+        visit = _visit(request)
+        session = await self._upstream.call("session.show", {"session": visit.session})
+        views = await self._visits.ask(visit, "view.list", {})
+        return JSONResponse({**session, **views, "release": self._release}, headers=_PRIVATE)
+
+    async def _view(self, request: Request) -> Response:
+        query = request.query_params
+        packed = await self._visits.view(_visit(request), query.get("platform") or None, query.get("after", ""))
+        if "gzip" not in request.headers.get("Accept-Encoding", ""):
+            return Response(gzip.decompress(packed), media_type="application/json", headers=_PRIVATE)
+        return Response(packed, media_type="application/json", headers={**_PRIVATE, "Content-Encoding": "gzip"})
+
+    async def _rpc(self, request: Request) -> Response:
+        visit, method, params = _visit(request), request.path_params["method"], await self._body(request)
+        options = params.get("options")
+        if method != "service.call" or (isinstance(options, dict) and options.get("dryRun")):
+            return JSONResponse(await self._visits.ask(visit, method, params), headers=_PRIVATE)
+        if (answer := await self._visits.change(visit, params)) is not None:
+            return JSONResponse(answer, headers=_PRIVATE)
+        return JSONResponse({"id": params.get("id"), "state": "running"}, HTTPStatus.ACCEPTED, _PRIVATE)
+
+    async def _body(self, request: Request) -> Json:
+        _require_own_origin(request)
+        body = bytearray()
+        try:
+            async for part in request.stream():
+                body += part
+                if len(body) > self._most:
+                    raise RpcError("too_large", f"a request may have {self._most} bytes ([web] request_bytes)")
+            value = parse(bytes(body))
+        except (FrameError, ClientDisconnect) as error:
+            raise RpcError("bad_message", str(error)) from error
+        passed_on = json.dumps(value)
+        if passed_on.count("{") + passed_on.count("[") > _CONTAINERS or depth(value) > _DEPTH:
+            raise RpcError("too_large", f"a request may have {_CONTAINERS} objects and arrays, {_DEPTH} deep")
+        return value
+
+
+def _require_own_origin(request: Request) -> None:
+    """Against forged requests: SameSite lets other ports and sibling names send the cookie (Fetch Metadata, 2.3)."""
+    headers = request.headers
+    if (site := headers.get("Sec-Fetch-Site")) is not None:
+        own = site == "same-origin"
+    else:
+        own = headers.get("Origin") == f"https://{headers.get('Host')}"
+    if not own:
+        raise RpcError("forbidden", "only the page itself may send this: Sec-Fetch-Site or Origin says otherwise")
+
+
+def _visit(request: Request) -> Visit:
+    if not _SECRET.fullmatch(session := request.cookies.get(COOKIE, "")):
+        raise RpcError("session_ended", "nobody is signed in; `odysseyctl web` prints a link")
+    return Visit(session, _address(request))
+
+
+def _address(request: Request) -> str:
+    host, port = request.client or ("unknown", 0)
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def _with_cookie(secret: str, seconds: int) -> Response:
+    answer = Response(status_code=HTTPStatus.NO_CONTENT, headers=_PRIVATE)
+    answer.set_cookie(COOKIE, secret, max_age=seconds, secure=True, httponly=True, samesite="strict")
+    return answer
+
+
+async def _refusal(_: Request, error: Exception) -> Response:
+    assert isinstance(error, RpcError)
+    return JSONResponse(error.to_json(), _STATUS.get(error.code, HTTPStatus.UNPROCESSABLE_ENTITY), _PRIVATE)

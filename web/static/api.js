@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: AGPL-3.0-or-later
+// The only one that speaks to odyssey-web.
+
+const VIEW_MS = 8000, CALL_MS = 70_000, TURN_MS = 3500;
+
+/** A refusal with `status`, `code` and `faults`; status 0 if no answer came. */
+export class Failure extends Error {
+  constructor(status, {code, message, faults = []}) {
+    super(message);
+    Object.assign(this, {status, code, faults});
+  }
+
+  /** Whether it is unknown if anything was done. */
+  get unsure() {
+    return this.status === 0 || this.status >= 502;
+  }
+}
+
+async function request(method, path, body, signal = AbortSignal.timeout(CALL_MS)) {
+  let answer, text;
+  try {
+    answer = await fetch(path, {method, signal, body: body && JSON.stringify(body)});
+    text = await answer.text();
+  } catch {
+    throw new Failure(0, {message: 'odyssey-web does not answer'});
+  }
+  const told = text && answer.headers.get('Content-Type')?.includes('json') ? JSON.parse(text) : null;
+  if (!answer.ok) throw new Failure(answer.status, told ?? {message: `odyssey-web answers with ${answer.status}`});
+  return told;
+}
+
+export const signIn = code => request('POST', 'session', {code});
+export const signOut = () => request('DELETE', 'session');
+export const whoAmI = () => request('GET', 'session', undefined, AbortSignal.timeout(VIEW_MS));
+export const call = (method, params) => request('POST', `api/rpc/${method}`, params);
+
+/**
+ * The next view. Tabs wait for it in turn: the first waits for the change, the others then get it at once. A browser
+ * has six connections to one server, and ten tabs that wait would leave none for a click.
+ */
+export async function view(platform = '', after = '') {
+  const path = `api/view?${new URLSearchParams({platform, after})}`;
+  const ask = () => request('GET', path, undefined, AbortSignal.timeout(VIEW_MS));
+  if (!after || !navigator.locks) return ask();
+  try {
+    return await navigator.locks.request(`view of ${platform}`, {signal: AbortSignal.timeout(TURN_MS)}, ask);
+  } catch (error) {
+    if (error instanceof Failure) throw error;
+    return ask(); // the tab whose turn it is hangs
+  }
+}
