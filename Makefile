@@ -2,7 +2,7 @@
 # Everything a newcomer may type. The targets install what they need (Debian 12, as root); a second run is instant.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-tests setup-deb lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state bench-install lab-up lab-down bare-up bare-down deb release lock clean
+.PHONY: help setup setup-tests setup-deb lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state bench-install bench-web pictures vendor lab-up lab-down bare-up bare-down deb release lock clean
 PY := .venv/bin/python
 PYTEST := $(PY) -m pytest --dist loadgroup --no-loadscope-reorder --numprocesses
 # Tests start thousands of short processes, which would compile everything each time.
@@ -84,6 +84,15 @@ bench-state: setup ## commits on three stores, takeover, a large cluster; BENCH_
 
 bench-install: setup-tests ## how long docs/install.md takes, typed into machines that boot systemd
 	@$(PY) -m tests.bench.install
+
+bench-web: setup-tests ## the page: first picture and update for 20, 500 and 2,000 nodes; what twenty open pages cost
+	@$(PY) -m tests.bench.web
+
+pictures: setup-tests ## the pictures of the page in README and docs, from a lab in Chromium
+	@$(PY) -m tests.page.pictures
+
+vendor: setup ## fetch the page's one library anew, by the version and digest in tests/page/packages.py
+	@$(PY) -m tests.page.packages
 
 accept: setup-tests ## long scenarios that show from outside what is promised; ONLY="turmoil ...", MINUTES=20, SEED=N, REPORT=FILE
 	@$(PY) -m tests.accept $(ONLY) --minutes $(or $(MINUTES),20) $(if $(SEED),--seed $(SEED)) $(if $(REPORT),--report $(REPORT))

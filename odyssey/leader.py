@@ -173,14 +173,14 @@ class Leader:
             lambda: engine.cut,
         )  # fmt: skip
         calls = ServiceCalls(engine, self.roles)
-        deciding, scaling = Deciding(self.decider, self.events), Scaling(self.scaler, self.decider, questions)
-        views = Views(hub, engine, questions, self.events, alarms, scaling, deciding, self.roles)
+        scaling = Scaling(self.scaler, self.decider, questions)
+        views = Views(hub, engine, questions, self.events, alarms, scaling, self.decider, self.roles)
         self.works.append(views.lookout.run)
         self.parts += [
             calls, Secrets(view, questions, self.couriers, calls), alarms, self.bus, cabling, self.queries,
             Fabric(view, questions, alarms), Volumes(view, questions), ImageQueries(view, questions, self.images),
-            EventQueries(self.events), deciding, scaling, views, Checkup(view, questions, hub, alarms),
-            Names(view, self.naming),
+            EventQueries(self.events), Deciding(self.decider, self.events), scaling, views,
+            Checkup(view, questions, hub, alarms), Names(view, self.naming),
         ]  # fmt: skip
         alarms.sources.append(self.naming.alarms)
         runs = Runs(engine, hub, config.limits.run_time)

@@ -92,6 +92,9 @@ def _bounded(config: Config) -> type[H11Protocol]:
 
         def connection_made(self, transport: Any) -> None:
             super().connection_made(transport)
+            # asyncio does so only for sockets that name their protocol; without it each answer waits 40 ms for an ACK.
+            with contextlib.suppress(OSError):
+                transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self._from = Counter([self.client[0] if self.client else ""])
             addresses.update(self._from)
             crowded = any(addresses[one] > config.connections_per_address for one in self._from)

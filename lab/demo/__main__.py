@@ -86,7 +86,10 @@ def what_next(demonstration: Demonstration) -> str:
     )
     width = max(len(command) for command, _ in tries)
     lines = [f"  {command:{width}}   # {text}" for command, text in tries]
-    return "\n".join(["", "The lab is up. Try:", *lines])
+    link = lab.ctl("web")
+    page = [f"The page, once and within a minute ({ctl} web prints another link):", f"  {link.stdout.strip()}"]
+    page += ["  Your browser will not know the lab's CA, and ask whether to go on."]
+    return "\n".join(["", "The lab is up. Try:", *lines, "", *(page if link.returncode == 0 else [link.stderr])])
 
 
 if __name__ == "__main__":

@@ -61,18 +61,8 @@ class Deciding:
     @answers("rollout.list")
     async def rollouts(self, _: Asked) -> Answer:
         """How far each network has come, without the revisions."""
-        state = self._decider.state()
-        return {"rollouts": [self.standing(state, key) for key in sorted(state.networks)]}
-
-    def standing(self, state: Snapshot, key: str) -> Mapping[str, Any]:
-        """How far the rollout of a network has come."""
-        rollout = state.rollout(key)
-        nodes = [node.revision for node in state.nodes_of(key) if node.phase != DRAINING]
-        return {
-            "network": key, **rollout.document(), "wanted": rollout.wanted, "waits": self._decider.waits.get(key),
-            "count": state.networks[key].count, "admitted": len(state.admitted(key)), "nodes": len(nodes),
-            "have": nodes.count(rollout.wanted),
-        }  # fmt: skip
+        state, waits = self._decider.state(), self._decider.waits
+        return {"rollouts": [{**rollout_of(state, key), "waits": waits.get(key)} for key in sorted(state.networks)]}
 
     @answers("rollout.show", "network")
     async def rollout(self, asked: Asked) -> Answer:
@@ -82,13 +72,23 @@ class Deciding:
         if key not in state.networks:
             meant = similar(key, state.networks)
             raise RpcError("not_found", f"there is no network {key} (odysseyctl network ls){meant}")
-        return {**self.standing(state, key), "revisions": _revisions(state, key)}
+        return {**rollout_of(state, key), "waits": self._decider.waits.get(key), "revisions": _revisions(state, key)}
 
     @answers("deciding.resume", effect="changes")
     async def resume(self, _: Asked) -> Answer:
         """Try again what failed too often, and move what was frozen."""
         self._decider.resume()
         return {}
+
+
+def rollout_of(state: Snapshot, key: str) -> Mapping[str, Any]:
+    """How far the rollout of a network has come."""
+    rollout = state.rollout(key)
+    nodes = [node.revision for node in state.nodes_of(key) if node.phase != DRAINING]
+    return {
+        "network": key, **rollout.document(), "wanted": rollout.wanted, "count": state.networks[key].count,
+        "admitted": len(state.admitted(key)), "nodes": len(nodes), "have": nodes.count(rollout.wanted),
+    }  # fmt: skip
 
 
 def _revisions(state: Snapshot, key: str) -> list[Mapping[str, Any]]:

@@ -44,7 +44,7 @@ class Scaling:
         standings, last = self._scaler.standings, self._scaler.last.get(key)
         needed = (other for other in network.depends_on if other in standings and other.startswith(f"{platform}/"))
         return {
-            **self.standing(network, state),
+            **self.standing(network, state), "waits": self._decider.waits.get(key),
             "rules": [_rule(window) for window in standings[key].windows] if key in standings else [],
             "nodes": [self._node(network, node) for node in state.nodes_of(key)],
             "atLeast": self._scaler.load.demands.get(key, Demand()).at_least,
@@ -61,7 +61,7 @@ class Scaling:
             "count": state.networks[key].count, "admitted": len(state.admitted(key)),
             "standby": len(state.standby(key)), "wanted": standing.wanted if standing else None,
             "reason": standing.reason if standing else "it has no thresholds",
-            "limit": self._scaler.limit(key) or None if standing else None, "waits": self._decider.waits.get(key),
+            "limit": self._scaler.limit(key) or None if standing else None,
             "hold": asdict(hold) if standing and hold and hold.lasts(time.time()) else None,
         }  # fmt: skip
 
@@ -83,7 +83,8 @@ class Scaling:
             network for name, platform in sorted(state.platforms.items()) for network in platform.networks.values()
             if asked.params.get("platform", name) == name and asked.params.get("network", network.name) == network.name
         ]  # fmt: skip
-        rows = [self.standing(network, state) for network in networks]
+        waits = self._decider.waits
+        rows = [{**self.standing(network, state), "waits": waits.get(network.key)} for network in networks]
         nodes = [node for network in networks for node in state.nodes_of(network.key)]
         hosts = {node.host for node in nodes} & self._questions.agents()
         told = await each(hosts, lambda host: self._questions.try_ask(host, "usage", {}, USAGE_SECONDS))

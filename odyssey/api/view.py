@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass, field
 
 from odyssey.api.alarms import Alarms
-from odyssey.api.deciding import Deciding
+from odyssey.api.deciding import rollout_of
 from odyssey.api.events import backwards
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.api.roles import AccessRole, Permission, permits
@@ -20,6 +20,7 @@ from odyssey.model.sentences import Confined, contains, is_news, told
 from odyssey.model.sight import Sight
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.view import Picture
+from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.diary import Diary
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.lookout import RATES_SECONDS, Lookout
@@ -48,6 +49,7 @@ class _Scope:
     made: float = -math.inf
     next: float = -math.inf
     newest_event: int = 0
+    sight: Sight | None = None
     making: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
@@ -56,14 +58,14 @@ class Views:
 
     def __init__(
         self, hub: Hub, engine: Engine, questions: Questions, events: EventLog, alarms: Alarms, scaling: Scaling,
-        deciding: Deciding, roles: tuple[AccessRole, ...],
+        decider: Decider, roles: tuple[AccessRole, ...],
     ) -> None:  # fmt: skip
         self._hub = hub
         self._engine = engine
         self._events = events
         self._alarms = alarms
         self._scaling = scaling
-        self._deciding = deciding
+        self._decider = decider
         self._roles = roles
         self._news, self._count, self._made = News(), 0, 0
         self._scopes: dict[str | None, _Scope] = {}
@@ -107,13 +109,13 @@ class Views:
         return self._scopes.setdefault(platform, _Scope())
 
     async def _make(self, scope: _Scope, platform: str | None) -> None:
-        news, events = self._count, await self._latest(scope, platform)
-        began, state, sight = time.monotonic(), self._engine.seen(), self.lookout.sight
-        traffic, confined = self.lookout.traffic, Confined(state, platform)
-        faults = None
-        if sight is not None:
+        news, state = self._count, self._engine.seen()
+        confined, sight, traffic = Confined(state, platform), self.lookout.sight, self.lookout.traffic
+        events, began = await self._latest(scope, confined), time.monotonic()
+        faults = scope.view.get("faults") if sight is not None else None
+        if sight is not None and sight is not scope.sight:
             found = self._alarms.of(sight) if platform is None else alarms_of_platform(sight, platform)
-            faults = [alarm.to_json() for alarm in found]
+            faults, scope.sight = [alarm.to_json() for alarm in found], sight
         self._made += 1
         scope.view = {
             "tag": f"{self._hub.epoch}.{self._made}", "index": state.index, "time": time.time(), "platform": platform,
@@ -128,13 +130,13 @@ class Views:
         scope.next = scope.made + max(SOONEST_SECONDS, (scope.made - began) / SHARE)
 
     def _networks(self, state: Snapshot, platform: str | None) -> list[Answer]:
-        found = list[Answer]()
+        found, waits = list[Answer](), self._decider.waits
         for key in sorted(state.networks):
             if platform in (None, key.partition("/")[0]) and (network := state.network(key)) is not None:
-                rollout = self._deciding.standing(state, key)
+                rollout = rollout_of(state, key)
                 found.append({
                     **self._scaling.standing(network, state), "image": network.image, "subnet": str(network.subnet),
-                    "service": str(network.service.address) if network.service else None,
+                    "service": str(network.service.address) if network.service else None, "waits": waits.get(key),
                     "rollout": {
                         **{name: rollout[name] for name in ("state", "wanted", "have", "nodes", "by")},
                         "reason": in_short(rollout["reason"]),
@@ -142,9 +144,9 @@ class Views:
                 })  # fmt: skip
         return found
 
-    async def _latest(self, scope: _Scope, platform: str | None) -> list[Answer]:
+    async def _latest(self, scope: _Scope, confined: Confined) -> list[Answer]:
         """The last events that are more than routine. While the store does not answer, those from before."""
-        before, confined, new = scope.view.get("events", []), Confined(self._engine.seen(), platform), list[Answer]()
+        before, new = scope.view.get("events", []), list[Answer]()
         try:
             newest = await self._events.last_index()
             async for event in backwards(self._events, scope.newest_event + 1, newest, SEARCHED):

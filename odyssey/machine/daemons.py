@@ -144,5 +144,6 @@ ORCHESTRATOR = Daemon("orchestrator", "odysseyd", "odysseyd", "odyssey", "odysse
 CONTROLLER = Daemon("controller", "odyssey-controller", "controller", "odyssey-controller", "odyssey-controller")
 NETCONF = Daemon("netconf", "odyssey-netconf", "netconf", "odyssey-controller", "odyssey-netconf")
 NAMES = Daemon("names", "odyssey-names", "names", "odyssey-names", "odyssey-names")
+WEB = Daemon("web", "odyssey-web", "web", "odyssey-web", "odyssey-web")
 AGENT = Daemon("agent", "odyssey-agent", "agent", "odyssey-agent", "root")
-DAEMONS = {daemon.role: daemon for daemon in (ORCHESTRATOR, CONTROLLER, NETCONF, NAMES, AGENT)}
+DAEMONS = {daemon.role: daemon for daemon in (ORCHESTRATOR, CONTROLLER, NETCONF, NAMES, WEB, AGENT)}

@@ -14,7 +14,18 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 from odyssey.machine import nameserver_setup
-from odyssey.machine.daemons import AGENT, CONTROLLER, DAEMONS, NAMES, ORCHESTRATOR, Daemon, UnitState, has_systemd, run
+from odyssey.machine.daemons import (
+    AGENT,
+    CONTROLLER,
+    DAEMONS,
+    NAMES,
+    ORCHESTRATOR,
+    WEB,
+    Daemon,
+    UnitState,
+    has_systemd,
+    run,
+)
 from rdmp.checkup import Finding
 from rdmp.process import CONNECTED
 
@@ -49,7 +60,7 @@ def examine(daemons: dict[Daemon, UnitState]) -> list[Finding]:
 
 def _of_daemon(daemon: Daemon, state: UnitState) -> Iterator[Finding]:
     if not is_used(daemon, state):
-        if daemon in (AGENT, CONTROLLER, NAMES):  # the others come along with a package that is wanted for more
+        if daemon in (AGENT, CONTROLLER, NAMES, WEB):  # the others come with a package that is wanted for more
             name = "NAME" if daemon is AGENT else f"{daemon.role} --role {daemon.role}"
             first = "" if daemon is NAMES else "odysseyctl setup for a new cluster, else "
             remedy = f"{first}what `odysseyctl host join {name}` prints in {'yours' if first else 'your cluster'}"

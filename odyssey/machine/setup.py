@@ -27,6 +27,7 @@ from odyssey.machine.daemons import (
     ETC,
     ORCHESTRATOR,
     START_SECONDS,
+    WEB,
     Daemon,
     MachineError,
     has_systemd,
@@ -49,7 +50,7 @@ SWITCHES = ETC / "switches"
 STORE = Path("/var/lib/odyssey/odyssey.db")
 LOCK = Path("/run/odyssey-setup")
 DOCKER = Path("/etc/docker/daemon.json")
-RDMP_PORT, EXCHANGE_PORT, OPENFLOW_PORT = 7420, 7422, 6653
+RDMP_PORT, EXCHANGE_PORT, OPENFLOW_PORT, WEB_PORT = 7420, 7422, 6653, 7443
 CONNECT_SECONDS = 15.0
 """For a member that was started to be let in, and for Docker to take a setting."""
 NODES, RESERVED_SHARE = 100, 0.1
@@ -124,14 +125,14 @@ def _is_usable(folder: Path, owner: Identity, *, use_rsa: bool) -> bool:
 
 
 class FirstMachine:
-    """The orchestrator, and with it the controller and the agent, where their packages are here."""
+    """The orchestrator, and with it controller, page and agent, where their packages are here."""
 
     def __init__(self, answers: Answers, host: str | None, record: Record, say: Say) -> None:
         """`host` is which of the hosts this machine is, if any."""
         self._answers = answers
         self._record = record
         self._say = say
-        self.members = {CONTROLLER: "controller"} if CONTROLLER.state().installed else {}
+        self.members = {daemon: daemon.role for daemon in (CONTROLLER, WEB) if daemon.state().installed}
         self.members |= {AGENT: host} if host is not None else {}
 
     def require_possible(self, *, moved: bool) -> None:
@@ -141,7 +142,7 @@ class FirstMachine:
         for daemon in (ORCHESTRATOR, *self.members) if moved else ():
             if self._record.is_changed(daemon.config):
                 raise MachineError(f"{daemon.config} was changed by hand: change the address in each *.toml yourself")
-        ports = {RDMP_PORT: ORCHESTRATOR, ENROL_PORT: ORCHESTRATOR, OPENFLOW_PORT: CONTROLLER}
+        ports = {RDMP_PORT: ORCHESTRATOR, ENROL_PORT: ORCHESTRATOR, OPENFLOW_PORT: CONTROLLER, WEB_PORT: WEB}
         family = socket.AF_INET6 if self._answers.address.version == 6 else socket.AF_INET
         for port, daemon in ports.items():
             if daemon in (ORCHESTRATOR, *self.members) and not daemon.state().active:
@@ -171,9 +172,9 @@ class FirstMachine:
             raise MachineError(str(error)) from error
         record.write(INVENTORY, inventory.commented(answers, _capacity()), self._say)
         orchestrators = {"orchestrators": [f"tls:{answers.at(RDMP_PORT)}"]}
+        here = {CONTROLLER: {"openflow_listen": answers.at(OPENFLOW_PORT)}, WEB: {"listen": answers.at(WEB_PORT)}}
         for daemon in self.members:
-            listen = {"openflow_listen": answers.at(OPENFLOW_PORT)} if daemon is CONTROLLER else {}
-            listen = listen or _listening(daemon, str(answers.address))
+            listen = here.get(daemon) or _listening(daemon, str(answers.address))
             record.write(daemon.config, _configuration(daemon, {**orchestrators, **listen}), self._say)
         own = {
             "cluster": answers.cluster, "state_dir": str(STORE.parent), "pki_dir": str(ORCHESTRATOR.pki),
@@ -197,7 +198,8 @@ class FirstMachine:
         """One that can be used stays: a switch may have it already."""
         use_rsa = role == "switch" and self._answers.profile == "nexus9000"
         if not _is_usable(folder, Identity(authority.cluster, role, name), use_rsa=use_rsa):
-            authority.issue(role, name, folder, use_rsa=use_rsa)
+            hosts = [str(self._answers.address)] if role == WEB.role else []  # browsers look for it
+            authority.issue(role, name, folder, hosts=hosts, use_rsa=use_rsa)
             self._say(f"made the certificate of {role} {name} in {folder}")
 
 
@@ -244,7 +246,10 @@ def configure_member(daemon: Daemon, enrolment: Sequence[Endpoint], say: Say) ->
 
 def _listening(daemon: Daemon, orchestrator: str) -> dict[str, str]:
     """What a member needs in a management network of IPv6: by itself it listens on IPv4."""
-    settings = {AGENT: {"listen": f"[::]:{EXCHANGE_PORT}"}, CONTROLLER: {"openflow_listen": f"[::]:{OPENFLOW_PORT}"}}
+    settings = {
+        AGENT: {"listen": f"[::]:{EXCHANGE_PORT}"}, CONTROLLER: {"openflow_listen": f"[::]:{OPENFLOW_PORT}"},
+        WEB: {"listen": f"[::]:{WEB_PORT}"},
+    }  # fmt: skip
     return settings.get(daemon, {}) if ":" in orchestrator else {}
 
 

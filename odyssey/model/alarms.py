@@ -93,7 +93,7 @@ def _twins(sight: Sight) -> Iterator[Alarm]:
     for name, addresses in sorted(sight.twins.items()):
         text = f"{' and '.join(addresses)} both have the certificate of {name}, and throw each other out"
         remedy = "on the wrong one, type what `odysseyctl host join NAME` prints for its own name, with --force"
-        nodes = (f"node/{node['node']}" for node in sight.nodes if node["host"] == name)
+        nodes = (f"node/{node['node']}" for node in sight.nodes_on(name))
         yield Alarm(Severity.MAJOR, f"twin/{name}", text, remedy, None, (f"host/{name}", *_cables(sight, name), *nodes))
 
 
@@ -105,7 +105,7 @@ def _hosts(sight: Sight) -> Iterator[Alarm]:
         told = sight.agents.get(host)
         cut = sight.cut(host)
         drained = sight.documents.get(f"host/{host}", {}).get("use") == EMPTIED
-        if host not in sight.connected and drained and not any(node["host"] == host for node in sight.nodes):
+        if host not in sight.connected and drained and not sight.nodes_on(host):
             continue  # somebody works on it
         if host not in sight.connected:
             yield _away(sight, host, cut=cut)
@@ -129,7 +129,7 @@ def _away(sight: Sight, host: str, *, cut: bool) -> Alarm:
     waiting = _waiting(sight, host)
     more = [f"tx/{one['id']}" for one in waiting]
     waits = f"; {plural(len(waiting), 'transaction')} wait{'s' if len(waiting) == 1 else ''} for it" if waiting else ""
-    if lost := [one for key, one in sight.documents.items() if key.startswith("fenced/") and one["host"] == host]:
+    if lost := [one for one in sight.left_behind if one["host"] == host]:
         return _lost(sight, host, lost, more)
     what = "is away, and its cables are dead" if cut else "is unmanaged: its agent is not connected"
     remedy = "look at its power" if cut else f"on {host}: systemctl restart odyssey-agent; journalctl -u odyssey-agent"
@@ -170,8 +170,11 @@ def starved(sight: Sight, key: str) -> bool:
     """Whether no node serves of something that a network needs: then it is not well because of that."""
     depends_on = _defined(sight, key).get("dependsOn", {})
     needed = [full_key(key.split("/")[0], name) for name, entry in depends_on.items() if entry.get("ordered", True)]
-    serving = {_key(node) for node in sight.nodes if node["phase"] == ADMITTED and not sight.trouble(node)}
-    return any(other not in serving or starved(sight, other) for other in needed)
+
+    def serves(other: str) -> bool:
+        return any(node["phase"] == ADMITTED and not sight.trouble(node) for node in sight.nodes_of(other))
+
+    return any(not serves(other) or starved(sight, other) for other in needed)
 
 
 def _defined(sight: Sight, key: str) -> Json:
@@ -183,7 +186,7 @@ def _defined(sight: Sight, key: str) -> Json:
 
 def _of_host(sight: Sight, host: str, text: str, remedy: str, *, lost: bool, more: Iterable[str] = ()) -> Alarm:
     """An alarm that stands for all that is on a host; `lost` if nobody reaches that."""
-    nodes = [node for node in sight.nodes if node["host"] == host]
+    nodes = sight.nodes_on(host)
     ended = _ended(sight, nodes) if lost else []
     cables = [end for end in _cables(sight, host) if lost or end.startswith("nic/")]
     return Alarm(
@@ -194,7 +197,7 @@ def _of_host(sight: Sight, host: str, text: str, remedy: str, *, lost: bool, mor
 
 
 def _carries(sight: Sight, host: str) -> str:
-    nodes = [node for node in sight.nodes if node["host"] == host]
+    nodes = sight.nodes_on(host)
     drain = sum(node["phase"] == DRAINING for node in nodes)
     leaving = f", {drain} of them to be removed" if drain else ""
     return f", with {plural(len(nodes), 'node')}{leaving}" if nodes else ""
@@ -203,8 +206,8 @@ def _carries(sight: Sight, host: str) -> str:
 def _ended(sight: Sight, nodes: Iterable[Json]) -> list[str]:
     """Networks of these nodes whose admitted nodes are all on hosts that nobody reaches."""
     keys = {_key(node) for node in nodes if node["phase"] == ADMITTED}
-    left = {_key(node) for node in sight.nodes if node["phase"] == ADMITTED and not sight.cut(node["host"])}
-    return sorted(keys - left)
+    admitted = {key: (node for node in sight.nodes_of(key) if node["phase"] == ADMITTED) for key in keys}
+    return sorted(key for key, its in admitted.items() if all(sight.cut(node["host"]) for node in its))
 
 
 def _waiting(sight: Sight, host: str) -> list[Json]:
@@ -242,7 +245,7 @@ def _sick(sight: Sight, key: str, nodes: Iterable[Json]) -> Iterator[Alarm]:
         sick = {node["node"]: trouble for node in these if (trouble := sight.trouble(node))}
         if not sick:
             continue
-        whole = [node for node in sight.nodes if node["phase"] == phase and _key(node) == key]
+        whole = [node for node in sight.nodes_of(key) if node["phase"] == phase]
         severity = Severity.MINOR if phase == STANDBY else Severity.MAJOR
         if phase == ADMITTED and all(sight.trouble(node) for node in whole):
             severity = Severity.CRITICAL
@@ -290,7 +293,7 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
         return
     wanted = sight.documents[network_document(key)]["count"]
     scale: Json = _defined(sight, key).get("scale", {})
-    phases = [node["phase"] for node in sight.nodes if _key(node) == key]
+    phases = [node["phase"] for node in sight.nodes_of(key)]
     remedy = f"odysseyd starts them by itself; odysseyctl rollout status {key} shows how far it is"
     if "where the data is" in why or "--new-volume" in why:
         remedy = "bring that host back (odysseyctl host ls; host uncordon); if the data is given up: "
@@ -313,7 +316,7 @@ def _blind(sight: Sight, key: str) -> Iterator[Alarm]:
     """A threshold without its value, unless the alarm of a node or of its host tells why."""
     if key not in sight.blind:
         return
-    nodes = [node for node in sight.nodes if _key(node) == key and node["phase"] == ADMITTED]
+    nodes = [node for node in sight.nodes_of(key) if node["phase"] == ADMITTED]
     if nodes and all(sight.seen(node) and not sight.trouble(node) for node in nodes):
         text = f"{key} scales blind, and does not shrink: {sight.blind[key]}"
         yield Alarm(Severity.MINOR, f"scaling/{key}", text, f"odysseyctl explain {key} shows each rule and value")
@@ -339,7 +342,7 @@ def _drains(sight: Sight) -> Iterator[Alarm]:
     """Hosts that are not emptied, because nobody can take their nodes."""
     for document, use in sorted(sight.documents.items()):
         host = document.removeprefix("host/")
-        left = [_key(node) for node in sight.nodes if node["host"] == host]
+        left = [_key(node) for node in sight.nodes_on(host)]
         why = next((sight.waits[key] for key in left if key in sight.waits), None)
         if document.startswith("host/") and use["use"] == EMPTIED and why is not None:
             remedy = f"make room, or end the drain: odysseyctl host uncordon {host}"
@@ -357,7 +360,7 @@ def _unkept(sight: Sight) -> Iterator[Alarm]:
     """Nodes that stand and that their agent does not know: it has lost its journal, and repairs none of them."""
     for host, told in sorted(sight.agents.items()):
         seen = part(told, "nodes")
-        here = [node["node"] for node in sight.nodes if node["host"] == host and node["phase"] != DRAINING]
+        here = [node["node"] for node in sight.nodes_on(host) if node["phase"] != DRAINING]
         unknown = [name for name in here if seen.get(name, {}).get("committed") is False]
         lost = [name for name in unknown if f"node/{name}" not in sight.held]
         if lost:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -90,6 +91,27 @@ class Sight:
     @cached_property
     def nodes(self) -> Sequence[Json]:
         return [value for key, value in sorted(self.documents.items()) if key.startswith("node/")]
+
+    @cached_property
+    def left_behind(self) -> Sequence[Json]:
+        """The fenced nodes of lost hosts."""
+        return [value for key, value in self.documents.items() if key.startswith("fenced/")]
+
+    def nodes_on(self, host: str) -> Sequence[Json]:
+        return self._nodes_by.get(host, ())
+
+    def nodes_of(self, key: str) -> Sequence[Json]:
+        """Those of a network, ``shop/app``."""
+        return self._nodes_by.get(key, ())
+
+    @cached_property
+    def _nodes_by(self) -> Mapping[str, Sequence[Json]]:
+        """By host and by network: each of those has alarms, and to go through all nodes for each takes seconds."""
+        found = defaultdict(list)
+        for node in self.nodes:
+            found[node["host"]].append(node)
+            found[f"{node['platform']}/{node['network']}"].append(node)
+        return found
 
     @cached_property
     def hosts(self) -> Mapping[str, Json]:

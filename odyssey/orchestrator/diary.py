@@ -69,7 +69,7 @@ class Diary:
         """For `Engine.on_start`."""
         call, goal = work.call, work.call.goal or {}
         if work.own:
-            service, platform = work.trigger["reason"], goal.get("platform")
+            service, platform = call.id.rpartition("-")[0], goal.get("platform")
             on = "/".join(str(goal[key]) for key in ("platform", "network") if key in goal)
         else:
             service, system = call.request["SYSServiceID"], call.request["data"][0]["System"]
@@ -78,6 +78,7 @@ class Diary:
         self._entries.pop(call.id, None)
         entry = _Entry(call.id, service, on, platform, call.by or call.subject, work.own, time.time())
         self._entries[call.id] = entry
+        entry.progress.text = work.trigger.get("reason", "")
         task = asyncio.create_task(self._watch(work, entry), name=f"diary of {call.id}")
         self._watching.add(task)
         task.add_done_callback(self._watching.discard)

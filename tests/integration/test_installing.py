@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -126,6 +127,16 @@ def test_the_name_server_is_set_up_as_its_page_says(walker: Walker, serving: str
     assert {one["result"] for one in findings if one["subject"] == "daemon/odyssey-names"} == {"ok"}
     secrets = "/var/lib/odyssey-powerdns/*3 /etc/dnsdist/odyssey/key.pem /etc/{odyssey/names,powerdns/*.d}/api-key*"
     assert set(walker.machines.must("h3", f"stat -c %a {secrets}").split()) == {"600"}
+
+
+def test_the_page_is_set_up_as_its_documentation_says(walker: Walker, serving: str) -> None:
+    said = walker.type(walker.blocks("page.md", "Setting it up"), "page")
+    link = next(word for word in said.split() if "/#code=" in word)
+    fetch = f"urllib.request.urlopen({link!r}, context=ssl._create_unverified_context())"
+    asked = f"import ssl, urllib.request; print({fetch}.read())"
+    assert "<title>Odyssey" in walker.machines.must("h1", f"python3 -c {shlex.quote(asked)}")
+    _, findings = walker.doctor("h2")
+    assert {one["result"] for one in findings if one["subject"] == "daemon/odyssey-web"} == {"ok"}
 
 
 def test_nodes_outlive_the_removal_and_the_purge_of_all_packages(walker: Walker, serving: str) -> None:

@@ -129,8 +129,8 @@ class Tab:
     async def alike(self) -> list[str]:
         """Pairs of states of the legend that differ in less than a twentieth of their pixels, once those are grey."""
         cells = await self.page.locator(".legend .cell").all()
-        shots = [base64.b64encode(await cell.screenshot()).decode() for cell in cells]
-        greys = {await cell.get_attribute("class"): await self.page.evaluate(_GREYS, shot) for cell, shot in zip(cells, shots, strict=True)}
+        shots = {await cell.get_attribute("class"): base64.b64encode(await cell.screenshot()) for cell in cells}
+        greys = {state: await self.page.evaluate(_GREYS, shot.decode()) for state, shot in shots.items()}
         assert len(greys) == 5
         return [
             f"{one} and {other}" for one, other in itertools.combinations(greys, 2)

@@ -46,7 +46,7 @@ class Cluster:
         for number in range(self.hosts):
             pair = number * (self.leaves // 2) // self.hosts * 2
             cables = [{"nic": f"eth{nic}", "switch": leaves[pair + nic], "port": 1 + number % 48} for nic in (0, 1)]
-            hosts[f"h{number + 1}"] = {"capacity": {"cpus": 64, "memoryMiB": 262144, "nodes": 99}, "attachments": cables}
+            hosts[f"h{number + 1}"] = {"capacity": {"cpus": 64, "memoryMiB": 65536, "nodes": 99}, "attachments": cables}
         border = {
             "ports": [{"switch": leaf, "port": 201} for leaf in leaves[:2]], "prefix": "203.0.113.0/24",
             "gateway": "203.0.113.1", "peer": {"address": "203.0.113.2", "mac": "02:cc:00:00:00:01"},

@@ -43,7 +43,8 @@ class Stage(Upstream):
             case "session.show":
                 return {"subject": "operator/alice", "readOnly": False, "until": time.time() + 3600, "cluster": "west"}
             case "view.list":
-                return {"all": True, "platforms": sorted({one["network"].split("/")[0] for one in self.view["networks"]})}
+                platforms = {one["network"].partition("/")[0] for one in self.view["networks"]}
+                return {"all": True, "platforms": sorted(platforms)}
             case "view.show" if not inner.get("brief"):
                 await self._news.until(lambda: self.view["tag"] != inner.get("after"), 2.0)
                 return self.view

@@ -10,7 +10,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md"), *(ROOT / "docs/decisions").glob("*.md")])
-HOUSES = "schemas|rdmp|odyssey|controller|agents|names|lab|release|tests|examples|docs|systemd|\\.ci"
+HOUSES = "schemas|rdmp|odyssey|controller|agents|names|web|lab|release|tests|examples|docs|systemd|\\.ci"
 PLACE = re.compile(rf"`((?:{HOUSES})/(?:[\w./-]*/)?(?:[\w-]+\.[a-z]+)?)`")
 
 

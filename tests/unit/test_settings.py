@@ -15,6 +15,7 @@ import agents.config
 import controller.config
 import controller.netconf.config
 import odyssey.config
+import web.config
 from rdmp.settings import ConfigError, Settings, load
 from tests.imports import ROOT
 
@@ -24,6 +25,7 @@ REQUIRED: dict[type[Settings], str] = {
     agents.config.Config: MEMBER,
     controller.config.Config: MEMBER,
     controller.netconf.config.Config: MEMBER,
+    web.config.Config: MEMBER,
 }
 EACH = pytest.mark.parametrize("kind", REQUIRED, ids=lambda kind: kind.NAME)
 

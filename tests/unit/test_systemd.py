@@ -22,6 +22,7 @@ EXPOSURE = {
     "odyssey-controller.service": 1.5,
     "odyssey-netconf.service": 1.5,
     "odyssey-names.service": 1.5,
+    "odyssey-web.service": 1.5,
     "odyssey-agent.service": 3.9,
 }
 """What `systemd-analyze security` may give at most (0 to 10). The agent works on namespaces as root."""

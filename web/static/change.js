@@ -80,8 +80,9 @@ function fieldset(state, act, {key, name, automatic, own, edit}, before) {
   const values = {...before, ...own}, {thresholds} = values;
   const field = (label, part, kind) => input(label, values[part], typed => edit({[part]: typed}), {kind, changed: values[part] !== before[part]});
   const rule = (one, place) => {
-    const part = (label, what, kind) =>
-      input(label, one[what], typed => edit({thresholds: thresholds.map(each => (each === one ? {...one, [what]: typed} : each))}), {kind});
+    const part = (label, what, kind) => input(
+      label, one[what], typed => edit({thresholds: thresholds.with(place, {...one, [what]: typed})}),
+      {kind, changed: one[what] !== before.thresholds[place]?.[what]});
     return html`
       <div class="row" role="group" aria-label="Threshold ${place + 1}">
         ${part('Metric', 'metric', 'metric')} ${part('Target', 'target')} ${part('or above', 'above')} ${part('and below', 'below')}

@@ -5,7 +5,7 @@ import {html, nothing, svg} from './vendor/lit-html.js';
 import {link} from './address.js';
 import {cableState, share} from './fabric.js';
 import {answered, facts, named, planning, prose, table} from './parts.js';
-import {STATES, clock, parted, plural, rate} from './words.js';
+import {STATES, clock, parted, plural, rate, serving} from './words.js';
 
 const VERDICTS = {keep: 'It stays', leave: 'It leaves once others serve', gone: 'It is gone'};
 const HISTORY_SECONDS = 300, GAP_SECONDS = 15;
@@ -68,7 +68,7 @@ function network(state, act, name) {
   const other = line => (line.from === line.to ? 'its peers' : line.to === name ? `from ${line.from}` : `to ${line.to}`);
   return html`
     ${facts({
-      Nodes: html`${one.admitted} of ${one.count} serve, ${one.standby} standby (${one.min} to ${one.max}) ${held(state, act, one)}`,
+      Nodes: html`${serving(one)}, ${one.standby} standby; scale ${one.min} to ${one.max} ${held(state, act, one)}`,
       Image: one.image, Rollout: rollout(state, act, one), Subnet: one.subnet, Service: one.service,
     })}
     ${history(state, name)}
@@ -85,7 +85,7 @@ function history({view, history: all}, name) {
     `${x - points[place - 1]?.[0] < GAP_SECONDS ? 'L' : 'M'}${x.toFixed(1)} ${(38 - (36 * bits) / (most || 1)).toFixed(1)}`);
   return html`
     <figure><svg viewBox="0 0 ${HISTORY_SECONDS} 40" preserveAspectRatio="none" aria-hidden="true">${svg`<path d=${course.join('')}/>`}</svg>
-      <figcaption class="soft">The last 5 minutes; at most ${rate(most)}</figcaption></figure>`;
+      <figcaption class="soft">Its rate in the last 5 minutes; at most ${rate(most)}</figcaption></figure>`;
 }
 
 const load = port => html`${rate(port.rxRate)} in<br>${rate(port.txRate)} out${share(port) >= 0.01 ? `, ${Math.round(share(port) * 100)} %` : ''}`;

@@ -52,8 +52,8 @@ function told(state, act, one, {index, time}) {
     </ol>`;
   return html`
     <h3 role="status">${title}: <span class="sign ${one.open ? 'good' : 'critical'}">${one.open ? '✓ open' : '✕ closed'}</span></h3>
-    <p class="soft">As of ${clock(time)}${index === state.view.index ? '' : '; the cluster has changed since: follow it again'}.</p>
-    ${one.notes.map(note => html`<p class="soft">${note}</p>`)}
+    <p class="soft">${[`As of ${clock(time)}`, ...one.notes].join('; ')}.</p>
+    ${index === state.view.index ? nothing : html`<p class="banner">The cluster has changed since: follow it again.</p>`}
     ${leg('There', one.there)} ${one.back ? leg('Back', one.back) : nothing}
     ${one.members ? html`
       <h4>Members of the service</h4>
@@ -79,7 +79,7 @@ const atEnd = hop => html`
 const inSwitch = hops => html`
   <li><b>${hops[0].switch}</b>${hops.map(hop => (hop.kind === 'port' ? html`
     <p class="soft">${hop.direction} port ${hop.port}${hop.name ? ` (${hop.name})` : ''}${hop.up ? '' : ', down'}${vlan(hop)}</p>` : html`
-    <details><summary>${hop.meaning}</summary>
+    <details><summary><span class="meaning">${hop.meaning}</span> <span class="soft">T${hop.table}</span></summary>
       <code>table ${hop.table} ${hop.tableName}, priority ${hop.priority}: ${hop.match || 'everything'} → ${hop.actions}</code>
       <p class="soft">${hop.owner}${hop.packets == null ? '' : `, ${plural(hop.packets, 'packet')}`}</p></details>`))}
   </li>`;

@@ -45,6 +45,8 @@ const lines = ({changes, index}) => (changes.length ? html`
     <li class=${KINDS[one.op]}><b>${one.op}</b> <span class="soft">${one.kind}</span> <span><b>${one.name}</b> ${one.detail}</span></li>`)}
   </ul>` : html`<p>No change. The state is at index ${index}.</p>`);
 
+const who = (names = []) => (names.length ? `(${some([...names].sort(), 6)})` : '');
+
 function consequences({plan, switches, settings, notes, controller, netconf}) {
   const told = [
     ...plan.notes, ...Object.entries(notes).flatMap(([name, all]) => all.map(one => `${name}: ${one}`)),
@@ -55,7 +57,7 @@ function consequences({plan, switches, settings, notes, controller, netconf}) {
   return html`
     ${told.map(one => html`<p>${sign('minor')} ${prose(one)}.</p>`)}
     <h3>${plural(plan.steps.length, 'step')}</h3>
-    <ol class="numbered">${plan.steps.map(one => html`<li>${one.title} <span class="soft">${some([...one.participants ?? []].sort(), 6)}</span></li>`)}</ol>
+    <ol class="numbered">${plan.steps.map(one => html`<li>${one.title} <span class="soft">${who(one.participants)}</span></li>`)}</ol>
     ${plan.afterwards.map(one => html`<p>Afterwards, by odysseyd: ${one.title}</p>`)}
     ${Object.keys(switches).length ? html`
       <details><summary>Entries of ${plural(Object.keys(switches).length, 'switch')}</summary>

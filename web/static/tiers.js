@@ -6,7 +6,7 @@ import {repeat} from './vendor/directives/repeat.js';
 import {choosing, link} from './address.js';
 import * as layout from './layout.js';
 import {sign} from './parts.js';
-import {parted, plural, rate, some} from './words.js';
+import {parted, rate, serving, some} from './words.js';
 
 // In pixels and in hundredths of a column, as in pictures.css.
 const ROW = 64, MIDDLE = 25, BOX = 80;
@@ -31,7 +31,7 @@ export function tiers({at, view, focus}, marks) {
   const box = one => {
     const pick = layout.pickOf(one), network = networks.get(one.id), [kind, name] = parted(one.name);
     const title = !one.side ? one.name : `${one.side} ${kind === 'border' ? name : one.name}`;
-    const nodes = network && (network.admitted === network.count ? plural(network.count, 'node') : `${network.admitted} of ${network.count}`);
+    const nodes = network && serving(network);
     return html`
       <a class="tier ${one.side ? 'outside' : ''}" href=${pick ? choosing(at, isChosen(one) ? '' : pick) : link(at, 'now')}
         data-key=${keyOf(one)} tabindex=${keyOf(one) === stop ? 0 : -1} aria-current=${isChosen(one) || nothing}

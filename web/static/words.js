@@ -43,6 +43,10 @@ export function parted(text = '') {
   return at < 0 ? [text, ''] : [text.slice(0, at), text.slice(at + 1)];
 }
 
+/** `4 nodes`, or `3 of 4 nodes` while a network lacks some. */
+export const serving = ({admitted, count}) =>
+  (admitted < count ? `${admitted} of ${plural(count, 'node')}` : plural(admitted, 'node'));
+
 export const STATES = {
   serves: 'serves', standby: 'stands by', drains: 'drains', prepared: 'is being prepared', failed: 'has failed',
 };

@@ -17,7 +17,7 @@ from odyssey.cli.exits import Exit, Failure
 from odyssey.machine import answers as read
 from odyssey.machine import setup as machine
 from odyssey.machine.answers import Answers, Known
-from odyssey.machine.daemons import AGENT, CONTROLLER, ORCHESTRATOR, MachineError
+from odyssey.machine.daemons import AGENT, CONTROLLER, ORCHESTRATOR, WEB, MachineError
 from odyssey.machine.interfaces import Interfaces
 from odyssey.machine.record import Record
 
@@ -212,4 +212,5 @@ def _next_steps(answers: Answers, first: machine.FirstMachine) -> list[str]:
         f"Give each switch its folder of {machine.SWITCHES}, and point it to {where} (docs/install.md).",
         f"Make the ports in the inventory those of your cables, then: odysseyctl inventory apply {machine.INVENTORY}",
         "odysseyctl doctor",
+        *(["odysseyctl web prints a link to the page (docs/page.md)."] if WEB in first.members else []),
     ]

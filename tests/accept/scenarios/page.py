@@ -71,7 +71,7 @@ class SignIn(PageScenario):
         check(cookie["httpOnly"] and cookie["secure"] and cookie["sameSite"] == "Strict", f"the cookie is {cookie}")
         kept = await tab.page.evaluate("JSON.stringify([localStorage, sessionStorage, document.cookie])")
         logs = [path.read_text(errors="replace") for path in visit.shop.lab.settings.directory.glob("*/*.log")]
-        told = [(await visit.shop.world.ctl(*words, "-o", "json")).out for words in (("audit", "ls"), ("session", "ls"))]
+        told = [(await visit.shop.world.ctl(what, "ls", "-o", "json")).out for what in ("audit", "session")]
         for secret in (cookie["value"], link.partition("=")[2]):
             check(secret not in "".join((kept, await tab.page.content(), *logs, *told)), "a secret can be read")
         await tab.press("Sign out")
@@ -118,13 +118,12 @@ class Rates(PageScenario):
                     counted.append(json.loads((await shop.world.ctl("fabric", "counters", "-o", "json")).out))
                 await asyncio.sleep(1)
             idle = await tab.texts('[data-key="network/blog/idle"] .rate')
-        octets = [
-            sum(one["openedBytes"] + one["returnedBytes"] for one in told["dependencies"].values() if one["to"] == "blog/upload")
-            for told in counted
-        ]  # fmt: skip
+        lines = [one for told in counted for one in told["dependencies"].values() if one["to"] == "blog/upload"]
+        octets = [one["openedBytes"] + one["returnedBytes"] for one in lines]
         by_hand = (octets[1] - octets[0]) * 8 / (counted[1]["time"] - counted[0]["time"]) / 1e6
         visit.measured |= {"shown": shown, "by counters": round(by_hand, 1)}
-        shop.check(all(one.endswith(" Mbit/s") and 18 <= float(one.split()[0]) <= 23 for one in shown), f"it shows {shown}")
+        right = [one.endswith(" Mbit/s") and 18 <= float(one.split()[0]) <= 23 for one in shown]
+        shop.check(len(right) == 9 and all(right), f"it shows {shown}")
         shop.check(18 <= by_hand <= 23, f"fabric counters give {by_hand:.1f} Mbit/s")
         shop.check(idle == ["0 bit/s"], f"the idle tier shows {idle}")
 
@@ -137,7 +136,8 @@ class Large(Scenario):
     async def run(self, lab: Lab, options: Options, note: Note) -> Report:
         async with chromium() as browser:
             found = await drawing.measure(browser, SIZES[500], updates=50)
-        slow = [f"an update costs {found.update / found.first:.2f} of the first"] if found.update > found.first / 5 else []
+        share = found.update / found.first
+        slow = [f"an update costs {share:.2f} of the first drawing"] if share > 0.2 else []
         return Report({"first": found.first, "update": found.update}, (*found.faults, *slow))
 
 
@@ -168,8 +168,8 @@ class Tabs(PageScenario):
         return await visit.readings() - before
 
 
-async def type_count(tab: Tab, count: int) -> None:
-    await tab.page.get_by_role("group", name="app", exact=True).get_by_label("Nodes").fill(str(count))
+async def type_count(tab: Tab, count: int, network: str = "app") -> None:
+    await tab.page.get_by_role("group", name=network, exact=True).get_by_label("Nodes").fill(str(count))
 
 
 class PlanThenApply(PageScenario):
@@ -269,7 +269,7 @@ class Way(PageScenario):
         await colleague.page.goto(tab.page.url)
         await colleague.shows("#path h3", "✓ open")
         for one in (tab, colleague):
-            shop.check((shown := await one.texts(".way summary")) == hops, f"the page has {shown}, odysseyctl {hops}")
+            shop.check((shown := await one.texts(".way .meaning")) == hops, f"the page has {shown}, odysseyctl {hops}")
 
 
 class Keyboard(PageScenario):
