@@ -170,7 +170,7 @@ class Leader:
         )  # fmt: skip
         self.queries = Queries(
             config.cluster, view, self.calls, questions, hub, self.leadership.status, alarms,
-            lambda: engine.cut,
+            lambda: engine.cut, self.roles,
         )  # fmt: skip
         calls = ServiceCalls(engine, self.roles)
         scaling = Scaling(self.scaler, self.decider, questions)
@@ -196,11 +196,11 @@ class Leader:
         self.alarms.sources.append(orchestrators.alarms)
 
     def _wire_access(self) -> None:
-        access = Access(self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store))
         web = WebSessions(
             self.api, self.hub, self.sessions, self.revocations, self.audit.recorder, self.config.limits,
             lambda: self.issuer.trust.urgent,
         )  # fmt: skip
+        access = Access(self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store), web.void)
         self.parts += [access, web]
         self.works += [access.notices.run, lambda: self.sessions.sweep(self.hub.identity.subject)]
 

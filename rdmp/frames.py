@@ -51,6 +51,8 @@ def encode(message: Mapping[str, Any], max_bytes: int) -> bytes:
         raise FrameError("bad_message", f"a text holds a lone surrogate: {error}") from error
     if len(body) > max_bytes:
         raise FrameError("message_too_large", f"the message has {len(body)} bytes; the limit is {max_bytes}")
+    if len(body) > MAX_CONTAINERS and (brackets := _brackets(body)) > MAX_CONTAINERS:  # the peer would hang up
+        raise FrameError("message_too_large", f"{brackets} objects and arrays; the limit is {MAX_CONTAINERS}")
     return HEADER.pack(MAGIC, len(body), zlib.crc32(body)) + body
 
 
@@ -100,7 +102,7 @@ class Decoder:
 def parse(body: bytes) -> dict[str, Any]:
     """Parse one strict JSON object; raises FrameError."""
     # Counting brackets is cheap: it bounds the memory that a message takes, and only a suspicious one is walked.
-    brackets = body.count(b"{") + body.count(b"[")
+    brackets = _brackets(body)
     if brackets > MAX_CONTAINERS:
         raise FrameError("bad_message", f"a message of {brackets} objects and arrays; the limit is {MAX_CONTAINERS}")
     try:
@@ -116,6 +118,10 @@ def parse(body: bytes) -> dict[str, Any]:
     if _SURROGATE.search(body):
         _no_surrogate(value)
     return value
+
+
+def _brackets(body: bytes) -> int:
+    return body.count(b"{") + body.count(b"[")
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import functools
 import ipaddress
+import itertools
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -26,6 +27,8 @@ import jsonschema_rs
 BASE_URI = "https://schemas.odyssey.invalid/"
 SUFFIX = ".schema.json"
 _FOLDER = Path(__file__).parent
+MOST_FAULTS = 500
+"""Of one value. Nobody reads more, and to word 80,000 takes seconds."""
 _PLAIN_KEY = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 _MAC = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 _MOMENT = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)", re.ASCII)  # RFC 3339, 5.6
@@ -92,14 +95,15 @@ def valid(name: str, value: Any) -> bool:
 
 
 def validate(name: str, value: Any) -> tuple[Fault, ...]:
-    """Check ``value`` (as json.loads gives it) against the schema ``name`` and return every fault, by path.
+    """Check ``value`` (as json.loads gives it) against the schema ``name`` and return its faults, by path.
 
     A JSON pointer may follow the name: ``agent-methods#/properties/logs`` is a part of that document.
     """
     validator = _validator(name)
     if validator.is_valid(value):
         return ()
-    faults = {(fault.path, fault.message): fault for fault in _faults(validator.iter_errors(value))}
+    found = itertools.islice(_faults(validator.iter_errors(value)), MOST_FAULTS)
+    faults = {(fault.path, fault.message): fault for fault in found}
     return tuple(faults[key] for key in sorted(faults))
 
 

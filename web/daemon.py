@@ -46,17 +46,15 @@ async def run(config: Config, stop: asyncio.Event | None = None) -> None:
         async def measured() -> Iterable[Metric]:
             return [
                 GaugeMetricFamily("odyssey_web_connected", "Whether odysseyd is reached.", upstream.connected),
-                GaugeMetricFamily("odyssey_web_connections", "Of browsers.", len(server.server_state.connections)),
+                GaugeMetricFamily("odyssey_web_connections", "Of browsers.", server.connections),
             ]
 
         async with serving(config, measured), asyncio.TaskGroup() as group:
             loops = [group.create_task(one) for one in (upstream.run(), renewer.run(), keep_telling(upstream.standing))]
-            served = group.create_task(server.serve([listener]))
-            tell_ready(_log, f"{identity} listens on port {listener.getsockname()[1]}", pki_files(config.pki_dir))
-            await stop.wait()
+            host, port = listener.getsockname()[:2]
+            tell_ready(_log, f"{identity} listens on {host}, port {port}", pki_files(config.pki_dir))
+            await server.serve(listener, stop)
             notify("STOPPING=1")
-            server.should_exit = True
-            await served
             for loop in loops:
                 loop.cancel()
 

@@ -3,9 +3,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import gzip
 import hashlib
-import json
 import re
 from collections.abc import Mapping
 from http import HTTPStatus
@@ -17,11 +17,11 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from rdmp.frames import FrameError, depth, parse
-from rdmp.limits import MAX_CONTAINERS, MAX_DEPTH
+from rdmp.limits import MAX_DEPTH
 from rdmp.rpc import RpcError
 from web.config import Config
 from web.upstream import Json, Upstream
-from web.visits import Visit, Visits
+from web.visits import BRIEF_SECONDS, Visit, Visits
 
 STATIC = Path(__file__).with_name("static")
 COOKIE = "__Host-odyssey"
@@ -34,8 +34,9 @@ HEADERS = [
     ("Cross-Origin-Opener-Policy", "same-origin"), ("Cross-Origin-Resource-Policy", "same-origin"),
 ]  # fmt: skip
 """Of every answer."""
-_CONTAINERS, _DEPTH = MAX_CONTAINERS // 10, MAX_DEPTH // 2
-"""Far below RDMP's limits, also when an answer quotes the request: beyond them the connection of all would end."""
+_DEPTH = MAX_DEPTH // 2
+"""Far below RDMP's limit, also when an answer quotes the request: beyond it the connection of all would end."""
+_SIGN_IN_BYTES = 1024
 _PRIVATE = {"Cache-Control": "no-store"}
 _SECRET = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
@@ -84,17 +85,23 @@ class Routes:
         return Response(self._files[name], media_type=_TYPES[Path(name).suffix], headers=headers)
 
     async def _sign_in(self, request: Request) -> Response:
-        code = (await self._body(request)).get("code")
+        _require_own_origin(request)
+        code = (await _body(request, _SIGN_IN_BYTES)).get("code")
         if not isinstance(code, str) or not _SECRET.fullmatch(code):
             raise RpcError("forbidden", "this link is damaged; `odysseyctl web` prints a new link")
         opened = await self._upstream.call("session.open", {"code": code, "address": _address(request)})
-        await self._close(request)  # the browser forgets its cookie, and could never end that session
-        return _with_cookie(opened["session"], opened["seconds"])
+        with contextlib.suppress(RpcError):
+            await self._close(request)  # the browser forgets its cookie, and could never end that session
+        return _with_cookie(Response(status_code=HTTPStatus.NO_CONTENT), opened["session"], opened["seconds"])
 
     async def _sign_out(self, request: Request) -> Response:
         _require_own_origin(request)
-        await self._close(request)
-        return _with_cookie("", 0)
+        try:
+            await self._close(request)
+        except RpcError as error:  # the next one at this browser must not be let in all the same
+            text = f"this browser has forgotten its session, which stands until `odysseyctl session end`: {error}"
+            return _with_cookie(await _refusal(request, RpcError(error.code, text)), "", 0)
+        return _with_cookie(Response(status_code=HTTPStatus.NO_CONTENT), "", 0)
 
     async def _close(self, request: Request) -> None:
         if _SECRET.fullmatch(session := request.cookies.get(COOKIE, "")):
@@ -102,7 +109,7 @@ class Routes:
 
     async def _whose(self, request: Request) -> Response:
         visit = _visit(request)
-        session = await self._upstream.call("session.show", {"session": visit.session})
+        session = await self._upstream.call("session.show", {"session": visit.session}, BRIEF_SECONDS)
         views = await self._visits.ask(visit, "view.list", {})
         return JSONResponse({**session, **views, "release": self._release}, headers=_PRIVATE)
 
@@ -114,29 +121,33 @@ class Routes:
         return Response(packed, media_type="application/json", headers={**_PRIVATE, "Content-Encoding": "gzip"})
 
     async def _rpc(self, request: Request) -> Response:
-        visit, method, params = _visit(request), request.path_params["method"], await self._body(request)
-        options = params.get("options")
-        if method != "service.call" or (isinstance(options, dict) and options.get("dryRun")):
-            return JSONResponse(await self._visits.ask(visit, method, params), headers=_PRIVATE)
-        if (answer := await self._visits.change(visit, params)) is not None:
-            return JSONResponse(answer, headers=_PRIVATE)
+        visit, method = _visit(request), request.path_params["method"]
+        _require_own_origin(request)
+        await self._upstream.call("session.show", {"session": visit.session})  # nothing of a stranger is parsed
+        with self._visits.counted(visit):
+            params = await _body(request, self._most)
+            options = params.get("options")
+            if method != "service.call" or (isinstance(options, dict) and options.get("dryRun")):
+                return JSONResponse(await self._visits.ask(visit, method, params), headers=_PRIVATE)
+            if (answer := await self._visits.change(visit, params)) is not None:
+                return JSONResponse(answer, headers=_PRIVATE)
         return JSONResponse({"id": params.get("id"), "state": "running"}, HTTPStatus.ACCEPTED, _PRIVATE)
 
-    async def _body(self, request: Request) -> Json:
-        _require_own_origin(request)
-        body = bytearray()
-        try:
-            async for part in request.stream():
-                body += part
-                if len(body) > self._most:
-                    raise RpcError("too_large", f"a request may have {self._most} bytes ([web] request_bytes)")
-            value = parse(bytes(body))
-        except (FrameError, ClientDisconnect) as error:
-            raise RpcError("bad_message", str(error)) from error
-        passed_on = json.dumps(value)
-        if passed_on.count("{") + passed_on.count("[") > _CONTAINERS or depth(value) > _DEPTH:
-            raise RpcError("too_large", f"a request may have {_CONTAINERS} objects and arrays, {_DEPTH} deep")
-        return value
+
+async def _body(request: Request, most: int) -> Json:
+    """A JSON object of at most so many bytes."""
+    body = bytearray()
+    try:
+        async for part in request.stream():
+            body += part
+            if len(body) > most:
+                raise RpcError("too_large", f"this request may have {most} bytes")
+        value = parse(bytes(body))
+    except (FrameError, ClientDisconnect) as error:
+        raise RpcError("bad_message", str(error)) from error
+    if depth(value) > _DEPTH:
+        raise RpcError("too_large", f"a request may be nested {_DEPTH} deep")
+    return value
 
 
 def _require_own_origin(request: Request) -> None:
@@ -161,8 +172,7 @@ def _address(request: Request) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _with_cookie(secret: str, seconds: int) -> Response:
-    answer = Response(status_code=HTTPStatus.NO_CONTENT, headers=_PRIVATE)
+def _with_cookie(answer: Response, secret: str, seconds: int) -> Response:
     answer.set_cookie(COOKIE, secret, max_age=seconds, secure=True, httponly=True, samesite="strict")
     return answer
 

@@ -9,7 +9,6 @@ import os
 import socket
 import ssl
 import stat
-from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
@@ -19,12 +18,14 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from rdmp.contexts import Reloading
 from rdmp.enrolment import pki_files
+from rdmp.news import News
 from rdmp.tls import IdentityError, TlsFiles
 from web.config import Config
 from web.routes import HEADERS
 
 STOP_SECONDS = 3
 """For requests that are in work when the daemon is to stop."""
+PAUSE_SECONDS = 0.2
 _INHERITED = 3  # SD_LISTEN_FDS_START
 
 
@@ -37,15 +38,16 @@ def shown(config: Config) -> TlsFiles:
 
 def context(files: TlsFiles) -> ssl.SSLContext:
     """TLS 1.3. Raises IdentityError, OSError."""
-    if (mode := stat.S_IMODE(files.key.stat().st_mode)) & 0o007:  # a group may: Debian's ssl-cert is one
-        raise IdentityError(f"{files.key} has mode {mode:04o}: everybody may read the key; chmod o= {files.key}")
     made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     made.minimum_version = ssl.TLSVersion.TLSv1_3
     try:
         made.load_cert_chain(files.cert, files.key, password=b"")
     except OSError as error:
-        remedy = "name a certificate in PEM and its key without a password, which this user may read"
-        raise IdentityError(f"cannot use {files.cert} and {files.key} for browsers: {error}; {remedy}") from error
+        why = "they are no certificate and its key" if isinstance(error, ssl.SSLError) else error.strerror
+        remedy = "`certificate` and `key` name files in PEM, without a password, which this user may read"
+        raise IdentityError(f"browsers cannot be shown {files.cert} with {files.key}: {why}; {remedy}") from error
+    if (mode := stat.S_IMODE(files.key.stat().st_mode)) & 0o007:  # a group may: Debian's ssl-cert is one
+        raise IdentityError(f"{files.key} has mode {mode:04o}: everybody may read the key; chmod o= {files.key}")
     return made
 
 
@@ -62,54 +64,88 @@ def listening(config: Config) -> socket.socket:
         raise OSError(f"listen: cannot listen on {host}:{port}: {os.strerror(error.errno or 0)}") from error
 
 
-class Server(uvicorn.Server):
-    """Ends when `should_exit` is set."""
+class Server:
+    """Accepts by itself: uvicorn would take any number of connections, and keep for ever one that sends nothing."""
 
     def __init__(self, config: Config, application: ASGIApp) -> None:
         """Raises IdentityError, OSError."""
-        newest = Reloading(shown(config), context)
-        first = context(shown(config))
-        first.sni_callback = lambda connection, *_: setattr(connection, "context", newest.now())
+        self._config = config
+        context(shown(config))  # it words a missing file better
+        self._context = Reloading(shown(config), context)
         options = uvicorn.Config(
-            application, http=_bounded(config), ws="none", lifespan="off", ssl_context_factory=lambda *_: first,
-            headers=HEADERS, server_header=False, proxy_headers=False, log_config=None, access_log=False,
-            log_level="error", timeout_graceful_shutdown=STOP_SECONDS,
+            application, ws="none", lifespan="off", headers=HEADERS, server_header=False, proxy_headers=False,
+            log_config=None, access_log=False, log_level="error", timeout_graceful_shutdown=STOP_SECONDS,
         )  # fmt: skip
-        super().__init__(options)
+        self._uvicorn = _Uvicorn(options)
+        self._open: dict[asyncio.Task[None], str] = {}  # with the address of each, from before its handshake
 
+    @property
+    def connections(self) -> int:
+        return len(self._open)
+
+    async def serve(self, listener: socket.socket, stop: asyncio.Event) -> None:
+        """Until `stop`, and the requests in work have ended."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._uvicorn.serve(sockets=[]))
+            accepting = group.create_task(self._accept(listener))
+            await stop.wait()
+            accepting.cancel()
+            self._uvicorn.should_exit = True
+
+    async def _accept(self, listener: socket.socket) -> None:
+        listener.setblocking(False)
+        while True:
+            await asyncio.sleep(0)  # a crowd at the door keeps nobody inside waiting
+            try:
+                opened, (address, *_) = await asyncio.get_running_loop().sock_accept(listener)
+            except OSError:  # it has left already, or there is no descriptor now
+                await asyncio.sleep(PAUSE_SECONDS)
+                continue
+            own = list(self._open.values()).count(address)
+            if len(self._open) >= self._config.connections or own >= self._config.connections_per_address:
+                opened.close()
+                continue
+            task = asyncio.create_task(self._talk(opened))
+            self._open[task] = address
+            task.add_done_callback(self._open.pop)
+
+    async def _talk(self, opened: socket.socket) -> None:
+        """From the handshake to the end of a connection."""
+        http = _Http(self._uvicorn.config, self._uvicorn.server_state, {})
+        with contextlib.suppress(OSError):  # a TimeoutError too
+            # asyncio does so only for sockets that name their protocol; without it each answer waits 40 ms for an ACK.
+            opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
+                lambda: http, opened, ssl=self._context.now(),
+                ssl_handshake_timeout=self._config.rdmp.handshake_timeout,
+            )  # fmt: skip
+            try:
+                while not http.lost:
+                    await asyncio.wait_for(http.moved.coming().wait(), self._config.request_seconds)
+            finally:
+                transport.abort()
+
+
+class _Uvicorn(uvicorn.Server):
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
         """They are the daemon's."""
         yield
 
 
-def _bounded(config: Config) -> type[H11Protocol]:
-    """By itself uvicorn keeps any number of connections, and for ever one that sends slowly or nothing."""
-    addresses: Counter[str] = Counter()
+class _Http(H11Protocol):
+    """Tells when an answer is complete, or the connection lost."""
 
-    class Bounded(H11Protocol):
-        _deadline: asyncio.TimerHandle
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.moved = News()
+        self.lost = False
 
-        def connection_made(self, transport: Any) -> None:
-            super().connection_made(transport)
-            # asyncio does so only for sockets that name their protocol; without it each answer waits 40 ms for an ACK.
-            with contextlib.suppress(OSError):
-                transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            self._from = Counter([self.client[0] if self.client else ""])
-            addresses.update(self._from)
-            crowded = any(addresses[one] > config.connections_per_address for one in self._from)
-            full = crowded or addresses.total() > config.connections
-            self._deadline = self.loop.call_later(0 if full else config.request_seconds, transport.abort)
+    def on_response_complete(self) -> None:
+        self.moved.tell()
+        super().on_response_complete()
 
-        def on_response_complete(self) -> None:
-            self._deadline.cancel()
-            self._deadline = self.loop.call_later(config.request_seconds, self.transport.abort)
-            super().on_response_complete()
-
-        def connection_lost(self, exc: Exception | None) -> None:
-            nonlocal addresses
-            addresses -= self._from
-            self._deadline.cancel()
-            super().connection_lost(exc)
-
-    return Bounded
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.lost = True
+        self.moved.tell()
+        super().connection_lost(exc)

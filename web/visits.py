@@ -20,7 +20,8 @@ CALL_SECONDS = 65.0
 """A little longer than odysseyd waits for switches that are read."""
 ACCEPT_SECONDS = 10.0
 """For a change to be planned and begun. Whatever comes of it later stands in the view."""
-VIEW_SECONDS = 8.0
+BRIEF_SECONDS, VIEW_SECONDS = 5.0, 7.0
+"""For what odysseyd answers from memory, and for a view: less than the page waits, so that it hears who is silent."""
 FRESH_SECONDS = 3.0
 """So long a view is given to others; odysseyd makes one at least every 2.5 s."""
 PACKING = 4
@@ -59,8 +60,7 @@ class Visits:
 
     async def ask(self, visit: Visit, method: str, params: Json) -> Json:
         """The answer to a question."""
-        with self._counted(visit):
-            return await self._call(visit, method, params, CALL_SECONDS)
+        return await self._call(visit, method, params, CALL_SECONDS)
 
     async def change(self, visit: Visit, request: Json) -> Json | None:
         """The answer to a service call if it is over before it has a plan, else None: then it goes on in odysseyd.
@@ -73,27 +73,26 @@ class Visits:
             if progress.get("kind") == "plan":
                 accepted.set()
 
-        with self._counted(visit):
-            call = asyncio.create_task(self._call(visit, "service.call", request, CALL_SECONDS, hear))
-            call.add_done_callback(lambda _: accepted.set())
-            try:
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(accepted.wait(), ACCEPT_SECONDS)
-                return call.result() if call.done() else None
-            finally:
-                call.cancel()
+        call = asyncio.create_task(self._call(visit, "service.call", request, CALL_SECONDS, hear))
+        call.add_done_callback(lambda _: accepted.set())
+        try:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(accepted.wait(), ACCEPT_SECONDS)
+            return call.result() if call.done() else None
+        finally:
+            call.cancel()
 
     async def view(self, visit: Visit, platform: str | None, after: str) -> bytes:
         """A view with another tag than `after`, as gzip of JSON; it is fetched and packed once for all who wait."""
         scope = {} if platform is None else {"platform": platform}
-        await self._call(visit, "view.show", {**scope, "brief": True}, VIEW_SECONDS)
+        await self._call(visit, "view.show", {**scope, "brief": True}, BRIEF_SECONDS)
         old = time.monotonic() - FRESH_SECONDS
         self._feeds = {name: one for name, one in self._feeds.items() if one.came > old or one.fetching.locked()}
         feed = self._feeds.setdefault(platform, _Feed())
         if not feed.is_news(after):
             async with feed.fetching:
                 if not feed.is_news(after):
-                    with self._counted(visit):
+                    with self.counted(visit):
                         newer = {"after": after} if after else {}
                         view = await self._call(visit, "view.show", {**scope, **newer}, VIEW_SECONDS)
                     feed.packed = gzip.compress(json.dumps(view, separators=(",", ":")).encode(), PACKING)
@@ -107,7 +106,7 @@ class Visits:
         return await self._upstream.call("session.call", wrapped, seconds, hear)
 
     @contextlib.contextmanager
-    def _counted(self, visit: Visit) -> Iterator[None]:
+    def counted(self, visit: Visit) -> Iterator[None]:
         """All browsers share one connection to odysseyd, and none may use it up."""
         if self._in_work[visit.session] >= self._most:
             text = f"{self._most} requests of this session are in work ([web] calls_per_session); repeat it later"

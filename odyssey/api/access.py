@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.security.revocation import Notices, Revocations
@@ -34,8 +35,10 @@ class Access:
     """Has the hub's gate look at revocations and sessions, and answers the methods that change them."""
 
     def __init__(
-        self, hub: Hub, view: StateView, revocations: Revocations, sessions: Sessions, tokens: TokenStore
-    ) -> None:
+        self, hub: Hub, view: StateView, revocations: Revocations, sessions: Sessions, tokens: TokenStore,
+        void_links: Callable[[str], None],
+    ) -> None:  # fmt: skip
+        self._void_links = void_links
         self._hub = hub
         self._view = view
         self._revocations = revocations
@@ -113,6 +116,7 @@ class Access:
     async def end(self, asked: Asked) -> Answer:
         """End the `session` whose id begins so, or all of a subject."""
         name, current = asked.params["session"], self._sessions.current()
+        self._void_links(name)
         found = [one for one in current if one.subject == name or one.id.startswith(name)]
         if not found or (len(found) > 1 and "/" not in name):
             hint = similar(name, {one.subject for one in current}) or "; odysseyctl session ls"

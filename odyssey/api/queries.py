@@ -11,6 +11,7 @@ from typing import Any
 
 from odyssey.api.alarms import Alarms
 from odyssey.api.method import Answer, Asked, Params, answers
+from odyssey.api.roles import AccessRole, Permission, authorise
 from odyssey.model.naming import wanted_document
 from odyssey.model.platform import RESOURCES
 from odyssey.model.state import WEIGHT
@@ -29,8 +30,10 @@ class Queries:
     def __init__(
         self, cluster: str, view: StateView, calls: CallBook, questions: Questions, hub: Hub,
         controllers: Callable[[], Answer], alarms: Alarms, cut: Callable[[], Mapping[str, str]],
+        roles: tuple[AccessRole, ...],
     ) -> None:  # fmt: skip
         """`controllers` tells who leads, `cut` which hosts nobody reaches."""
+        self._roles = roles
         self._cut = cut
         self._alarms = alarms
         self._cluster = cluster
@@ -72,10 +75,12 @@ class Queries:
         """The inventory document."""
         return {"document": self._document("inventory", "there is no inventory yet (odysseyctl inventory apply FILE)")}
 
-    @answers("call.show")
+    @answers("call.show", "itself")
     async def call(self, asked: Asked) -> Answer:
-        """How a service call stands, with its answer once it has one."""
-        found = await self._calls.find(asked.params["id"])
+        """How a service call stands, with its answer once it has one. People may ask for their own without a role."""
+        found, peer = await self._calls.find(asked.params["id"]), asked.peer
+        if peer.role not in ("operator", "user") or (found is not None and found.subject != peer.subject):
+            authorise(peer, Permission("call.show"), self._roles)
         if found is None:
             text = f"there is no call {asked.params['id']}; if it is new, nothing was begun, and it can be repeated"
             raise RpcError("not_found", text)

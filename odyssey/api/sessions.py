@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import secrets
 import time
@@ -59,8 +58,15 @@ class WebSessions:
         """Note where browsers reach the caller: at `url`, else at `port` of the address from which it comes."""
         host = host_of(_web(asked).address).strip("[]")
         guessed = f"https://{f'[{host}]' if ':' in host else host}:{asked.params['port']}"
-        self._urls[asked.peer.name] = asked.params.get("url", guessed).rstrip("/")
-        return {"url": self._urls[asked.peer.name]}
+        name, url = asked.peer.name, asked.params.get("url", guessed).rstrip("/")
+        if self._urls.get(name) != url:  # whoever listens there gets the codes
+            self._hub.announce("web.announced", {"name": name, "url": url})
+        self._urls[name] = url
+        return {"url": url}
+
+    def void(self, subject: str) -> None:
+        """Forget the unused links of somebody whose sessions are ended."""
+        self._links = {key: one for key, one in self._links.items() if one.asker.subject != subject}
 
     @answers("session.create", "itself", effect="writes")
     async def create(self, asked: Asked) -> Answer:
@@ -127,9 +133,11 @@ class WebSessions:
     async def close(self, asked: Asked) -> Answer:
         """Sign out."""
         _web(asked)
-        with contextlib.suppress(RpcError):  # one that has ended is as it should be
-            found = self._session(asked)
-            await self._sessions.end(lambda one: one.id == found.id, found.subject)
+        try:
+            if (found := self._sessions.find(WEB, _digest(asked.params["session"]))) is not None:
+                await self._sessions.end(lambda one: one.id == found.id, found.subject)
+        except StoreError as error:
+            raise RpcError("store_failed", str(error)) from error
         return {}
 
     @answers("session.call", "itself")

@@ -116,10 +116,11 @@ class Views:
         if sight is not None and sight is not scope.sight:
             found = self._alarms.of(sight) if platform is None else alarms_of_platform(sight, platform)
             faults, scope.sight = [alarm.to_json() for alarm in found], sight
+        unread = [name for name in traffic.get("unread", ()) if name not in state.unused()]
         self._made += 1
         scope.view = {
             "tag": f"{self._hub.epoch}.{self._made}", "index": state.index, "time": time.time(), "platform": platform,
-            "seconds": traffic.get("seconds", 0), "unread": traffic.get("unread", []) if platform is None else [],
+            "seconds": traffic.get("seconds", 0), "partial": bool(unread), "unread": [] if platform else unread,
             **Picture(state, sight or Sight(0, {}), traffic, platform).to_json(),
             **confined({
                 "networks": self._networks(state, platform), "faults": faults, "calls": self._diary.calls(platform),
@@ -134,8 +135,9 @@ class Views:
         for key in sorted(state.networks):
             if platform in (None, key.partition("/")[0]) and (network := state.network(key)) is not None:
                 rollout = rollout_of(state, key)
+                image = (state.made(key, rollout["wanted"]) or network).image
                 found.append({
-                    **self._scaling.standing(network, state), "image": network.image, "subnet": str(network.subnet),
+                    **self._scaling.standing(network, state), "image": image, "subnet": str(network.subnet),
                     "service": str(network.service.address) if network.service else None, "waits": waits.get(key),
                     "rollout": {
                         **{name: rollout[name] for name in ("state", "wanted", "have", "nodes", "by")},

@@ -61,7 +61,17 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
 def alarms_of_platform(sight: Sight, platform: str) -> tuple[Alarm, ...]:
     """What is wrong with the nodes of one platform, for somebody who may see no more than that."""
     own = [node for node in sight.nodes if node["platform"] == platform]
-    return worst_first(_network_alarms(sight, own, platform))
+    return worst_first((*_needed_elsewhere(sight, platform), *_network_alarms(sight, own, platform)))
+
+
+def _needed_elsewhere(sight: Sight, platform: str) -> Iterator[Alarm]:
+    """What another platform does not serve: its alarms, which would tell it, are not among those of this one."""
+    for name in sorted(sight.documents.get(f"platform/{platform}", {}).get("networks", {})):
+        for other in _needs(sight, key := f"{platform}/{name}"):
+            wanted = sight.documents.get(network_document(other), {}).get("count")
+            if wanted and not other.startswith(f"{platform}/") and (not _serves(sight, other) or starved(sight, other)):
+                remedy = f"ask whoever keeps that: odysseyctl status --platform {other.partition('/')[0]}"
+                yield Alarm(Severity.CRITICAL, f"network/{key}", f"{key} needs {other}, which does not serve", remedy)
 
 
 # Who obeys odysseyd
@@ -168,13 +178,16 @@ def _has_data(network: Json) -> bool:
 
 def starved(sight: Sight, key: str) -> bool:
     """Whether no node serves of something that a network needs: then it is not well because of that."""
+    return any(not _serves(sight, other) or starved(sight, other) for other in _needs(sight, key))
+
+
+def _needs(sight: Sight, key: str) -> list[str]:
     depends_on = _defined(sight, key).get("dependsOn", {})
-    needed = [full_key(key.split("/")[0], name) for name, entry in depends_on.items() if entry.get("ordered", True)]
+    return [full_key(key.split("/")[0], name) for name, entry in depends_on.items() if entry.get("ordered", True)]
 
-    def serves(other: str) -> bool:
-        return any(node["phase"] == ADMITTED and not sight.trouble(node) for node in sight.nodes_of(other))
 
-    return any(not serves(other) or starved(sight, other) for other in needed)
+def _serves(sight: Sight, key: str) -> bool:
+    return any(node["phase"] == ADMITTED and not sight.trouble(node) for node in sight.nodes_of(key))
 
 
 def _defined(sight: Sight, key: str) -> Json:
@@ -335,7 +348,8 @@ def _rollouts(sight: Sight) -> Iterator[Alarm]:
             yield Alarm(Severity.MINOR if by_hand else Severity.MAJOR, f"rollout/{key}", text, remedy)
         else:
             text = f"revision {rollout['to']} of {key} was undone{because(why)}"
-            yield Alarm(Severity.MINOR, f"rollout/{key}", text, "odysseyctl platform apply a document that works")
+            remedy = "apply a document that works: odysseyctl platform apply FILE"
+            yield Alarm(Severity.MINOR, f"rollout/{key}", text, remedy)
 
 
 def _drains(sight: Sight) -> Iterator[Alarm]:

@@ -58,6 +58,7 @@ _SENTENCES = {
     "peer.lost": "{name} is not connected any more",
     "peer.joined": "{role} {name} has joined",
     "certificate.renewed": "{role}/{name} has a new certificate",
+    "web.announced": "links to the page lead to {url}, says {name}",
     "certificate.revoked": "{by} revoked {subject}",
     "certificate.ends": "the certificate of {role}/{name} ends within {days} days",
     "certificate.ended": "the certificate of {role}/{name} has ended",
@@ -74,6 +75,7 @@ _SENTENCES = {
 }
 _OF_PLATFORMS = ("node.", "task.", "network.", "rollout.", "platform.", "secret.", "volume.moved")
 _ROUTINE = ("tx.prepared", "tx.stage", "tx.finished", "scaling.", "inside.logs", "switch.role", "controller.synced")
+_NAME = re.compile(r"[\w.-]{1,128}")
 WITHHELD = "(not shown: it names another platform)"
 
 
@@ -81,11 +83,13 @@ def told(event: Event) -> dict[str, Any]:
     """An event as the schema ``view`` has it. One without a sentence, or whose data lack a word, shows its data."""
     data = event.data
     words = {key: value if key == "attached" else _word(value) for key, value in data.items()}
+    if (event.topic, data.get("state")) == ("rollout.changed", "failed"):
+        words["state"] = "failed and undone"
     try:
         text = _SENTENCES[event.topic].format_map(words) + because(in_short(str(data.get("reason") or "")))
     except (KeyError, TypeError):
         text = f"{event.topic}{because(' '.join(f'{key}={value}' for key, value in words.items()))}"
-    names = {key: data[key] for key in ("node", "tx") if isinstance(data.get(key), str)}
+    names = {key: str(data[key]) for key in ("node", "tx") if _NAME.fullmatch(str(data.get(key, "")))}
     return {"index": event.index, "time": event.time, "topic": event.topic, "text": clean(shortened(text)), **names}
 
 
@@ -114,7 +118,8 @@ class Confined:
         for network in (network for one in others for network in one.networks.values()):
             names.append(rf"{network.platform}-{network.name}-\w")
             names += [] if network.key in declared else [rf"{network.key}(?![\w-])"]
-        self._foreign = re.compile(rf"(?<![\w-])(?:{'|'.join(names)})") if names else None
+        ours = "".join(rf"(?!{stem}-\d+(?![\w-]))" for stem in self._stems)  # shop-app-x-1 is no node of shop/app
+        self._foreign = re.compile(rf"(?<![\w-]){ours}(?:{'|'.join(names)})") if names else None
 
     def may_read(self, event: Event) -> bool:
         """Whether an event is about the platform; agents tell only the name of a node."""
@@ -138,9 +143,9 @@ class Confined:
 
 
 def contains(event: Json, words: str) -> bool:
-    """Whether an event, as `told` gives it, has each of the words: the beginning of its topic, or a whole name."""
+    """Whether an event, as `told` gives it, has each of the words: the beginning of its topic, or a whole word."""
     text = f"{event['text']} {event.get('tx', '')} {event.get('node', '')}".lower()
     return all(
-        event["topic"].startswith(word) or re.search(rf"(?<!\w){re.escape(word)}(?!\d)", text)
+        event["topic"].startswith(word) or re.search(rf"(?<!\w){re.escape(word)}(?!(?<=\w)\w)", text)
         for word in words.lower().split()
     )

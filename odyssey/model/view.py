@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from odyssey.model.platform import Network
+from odyssey.model.sentences import Confined
 from odyssey.model.sight import Json, Sight, part
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NodeState
@@ -35,6 +37,9 @@ class Picture:
     def to_json(self) -> dict[str, Any]:
         """`fabric`, `nodes` and `tiers`."""
         nodes = [node for node in self._nodes() if self._shows(node["network"])]
+        if self.platform is not None:
+            confined = Confined(self.state, self.platform)
+            nodes = [{**node, "reason": confined(node["reason"])} for node in nodes]
         return {"fabric": self._fabric({node["host"] for node in nodes}), "nodes": nodes, "tiers": list(self._tiers())}
 
     def _shows(self, key: str) -> bool:
@@ -49,7 +54,7 @@ class Picture:
         for lost in state.left_behind():
             if lost.name not in state.nodes and lost.name not in state.pending:
                 place = {"node": lost.name, "network": lost.key, "host": lost.host, "address": str(lost.address)}
-                yield {**place, "state": "failed", "reason": f"is fenced: {lost.reason}"}
+                yield {**place, "image": "", "state": "failed", "reason": f"is fenced: {lost.reason}"}
 
     def _node(self, node: NodeState) -> Json:
         key = f"node/{node.name}"
@@ -59,6 +64,7 @@ class Picture:
         return {
             "node": node.name, "network": node.key, "host": node.host, "address": str(node.address),
             "state": "failed" if trouble else _STATES.get(node.phase, "prepared"), "reason": trouble,
+            "image": node.image,
         }  # fmt: skip
 
     def _fabric(self, used: set[str]) -> Json:
@@ -79,7 +85,8 @@ class Picture:
 
     def _host(self, name: str) -> Json:
         use = self.state.use(name)
-        return {"connected": name in self.state.present, "use": use.use, "reason": use.text}
+        reason = use.use if self.platform else use.text  # an operator's words may be about any platform
+        return {"connected": name in self.state.present, "use": use.use, "reason": reason}
 
     def _switch(self, name: str, ports: list[Json]) -> Json:
         seen = part(self.sight.fabric, "switches").get(name, {})
@@ -99,23 +106,24 @@ class Picture:
     def _tiers(self) -> Iterator[Json]:
         rates = {(one["from"], one["to"]): one for one in self.traffic.get("tiers", ())}
         found: dict[tuple[str, str], list[Json | None]] = {}
-        for source, target in self._dependencies():
-            if self._shows(target if source.startswith("border/") else source):
-                found[source, target] = [rates.get((source, target))]
-            elif self._shows(target):
-                found.setdefault((OTHERS, target), []).append(rates.get((source, target)))
+        for network in (one for platform in self.state.platforms.values() for one in platform.networks.values()):
+            if self._shows(network.key):
+                found |= {ends: [rates.get(ends)] for ends in _dependencies(network)}
+                continue
+            for used in filter(self._shows, network.depends_on):
+                found.setdefault((OTHERS, used), []).append(rates.get((network.key, used)))
         for (source, target), parts in sorted(found.items()):
             known = [one for one in parts if one is not None]
             sums = {unit: sum(one[unit] for one in known) if known else None for unit in ("bits", "packets")}
             yield {"from": source, "to": target, **sums}
 
-    def _dependencies(self) -> Iterator[tuple[str, str]]:
-        """Who may open connections to whom, as the controller calls them."""
-        for network in (one for platform in self.state.platforms.values() for one in platform.networks.values()):
-            yield from ((f"border/{border}", network.key) for border in network.exposed_to)
-            yield from ((network.key, other) for other in network.depends_on)
-            yield from ((network.key, f"border/{border}") for border in network.reaches)
-            yield from [(network.key, network.key)] if network.peers else ()
+
+def _dependencies(network: Network) -> Iterator[tuple[str, str]]:
+    """Who may open connections to whom by its word, as the controller calls them."""
+    yield from ((f"border/{border}", network.key) for border in network.exposed_to)
+    yield from ((network.key, other) for other in network.depends_on)
+    yield from ((network.key, f"border/{border}") for border in network.reaches)
+    yield from [(network.key, network.key)] if network.peers else ()
 
 
 def _cables(inventory: Json) -> Iterator[tuple[Json, Json]]:

@@ -9,15 +9,18 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from odyssey.model.progress import ProgressModel
-from odyssey.model.sight import Json
+from odyssey.model.progress import ProgressModel, Step
+from odyssey.model.sight import Json, shortened
 from odyssey.orchestrator.calls import concerns
 from odyssey.orchestrator.work import Work
+from odyssey.state.store import StoreError
 from rdmp.rpc import RpcError
 
 KEPT, KEPT_SECONDS = 50, 600.0
 """So many calls that have ended are told of, for so long."""
-STEPS = 50
+TOLD, LINES, LINE = 100, 6, 600
+"""Calls in one view, lines of the error of one, and characters of each."""
+STEPS = 20
 """Of one call, beginning with the one before that in work."""
 
 
@@ -34,27 +37,34 @@ class _Entry:
     began: float
     progress: ProgressModel = field(default_factory=ProgressModel)
     state: str = "running"
-    error: Json = field(default_factory=dict)
+    code: str | None = None
+    reason: str = ""
     ended: float | None = None
 
     def to_json(self) -> Json:
         steps = self.progress.steps
         first = max(0, min(sum(step.over for step in steps) - 1, len(steps) - STEPS))
-        reasons = [self.error.get("message", ""), *(fault["message"] for fault in self.error.get("faults", ()))]
         return {
             "id": self.id, "service": self.service, "on": self.on, "by": self.by, "state": self.state,
-            "began": self.began, "ended": self.ended, "code": self.error.get("code"),
-            "reason": self.progress.text if self.state == "running" else "\n".join(reasons), "of": len(steps),
-            "steps": [
-                {"step": one.number, "title": one.title, "state": self._state(one.state, over=one.over), "tx": one.tx,
-                 "waitsFor": one.waits_for() if self.ended is None else [], "note": "" if one.over else one.note}
-                for one in steps[first : first + STEPS]
-            ],
+            "began": self.began, "ended": self.ended, "code": self.code, "of": len(steps),
+            "reason": shortened(self.progress.text) if self.ended is None else self.reason,
+            "steps": [self._step(one) for one in steps[first : first + STEPS]],
         }  # fmt: skip
 
-    def _state(self, state: str, *, over: bool) -> str:
+    def _step(self, step: Step) -> Json:
         """A last step that only waits does not tell its own end."""
-        return "finished" if self.state == "done" and not over else state
+        runs = self.ended is None and not step.over
+        return {
+            "step": step.number, "title": shortened(step.title), "tx": step.tx,
+            "state": "finished" if self.state == "done" and not step.over else step.state,
+            "waitsFor": step.waits_for() if runs else [], "note": shortened(step.note) if runs else "",
+        }  # fmt: skip
+
+    def end(self, state: str, error: Json) -> None:
+        """Of an error only the beginning is kept: it is part of a view that all get, and `call.show` has it whole."""
+        lines = [error.get("message", ""), *(fault["message"] for fault in error.get("faults", ()))]
+        self.state, self.code, self.ended = state, error.get("code"), time.time()
+        self.reason = "\n".join(line[:LINE] + ("..." if line[LINE:] else "") for line in lines[:LINES])
 
 
 class Diary:
@@ -73,7 +83,7 @@ class Diary:
             on = "/".join(str(goal[key]) for key in ("platform", "network") if key in goal)
         else:
             service, system = call.request["SYSServiceID"], call.request["data"][0]["System"]
-            on = concerns(call.request)
+            on = shortened(concerns(call.request))
             platform = system.get("platform") or system.get("document", {}).get("platform")
         self._entries.pop(call.id, None)
         entry = _Entry(call.id, service, on, platform, call.by or call.subject, work.own, time.time())
@@ -90,11 +100,12 @@ class Diary:
 
         try:
             answer = await work.watch(hear)
-            entry.state, entry.error = answer["state"], answer.get("error") or {}
+            entry.end(answer["state"], answer.get("error") or {})
+        except RpcError as error:
+            entry.end("failed" if work.call.transactions else "refused", error.to_json())
         except Exception as error:  # the engine has logged it
-            known = error if isinstance(error, RpcError) else RpcError("internal", "a fault of odysseyd; see its log")
-            entry.state, entry.error = "failed" if work.call.transactions else "refused", known.to_json()
-        entry.ended = time.time()
+            text = str(error) if isinstance(error, StoreError) else "a fault of odysseyd; see its log"
+            entry.end("failed", {"code": "internal", "message": text})
         if entry.own and entry.state in ("done", "refused"):  # events tell what it did, and alarms what it waits for
             self._entries.pop(entry.id, None)
         ended = sorted((one for one in self._entries.values() if one.ended), key=lambda one: one.ended or 0)
@@ -105,8 +116,9 @@ class Diary:
     def calls(self, platform: str | None) -> list[Json]:
         """Those of a platform, or all; the newest first."""
         since = time.time() - KEPT_SECONDS
-        return [
-            one.to_json() for one in reversed(self._entries.values())
+        found = [
+            one for one in reversed(self._entries.values())
             if platform in (None, one.platform) and (one.ended or since) >= since
             and (one.progress.steps or not one.own)
         ]  # fmt: skip
+        return [one.to_json() for one in found[:TOLD]]

@@ -11,9 +11,10 @@ import time
 from collections.abc import Awaitable, Callable
 
 from odyssey.model.naming import CONTROLLER
-from odyssey.model.sight import Json, Sight, Silence
+from odyssey.model.sight import Json, Sight
 from odyssey.orchestrator.questions import Questions
 from rdmp.hub import Hub
+from rdmp.rpc import RpcError
 
 RATES_SECONDS = 2.0
 SIGHT_SECONDS = 10.0
@@ -87,10 +88,10 @@ class Lookout:
 
     async def _rates(self) -> None:
         while True:
-            began, told = time.monotonic(), {}
-            if CONTROLLER in self._questions.present():
-                answer = await self._questions.told(CONTROLLER, "traffic", {})
-                told = {} if isinstance(answer, Silence) else dict(answer)
-            self.traffic = told
+            began = time.monotonic()
+            try:
+                self.traffic = await self._questions.ask(CONTROLLER, "traffic", {}, RATES_SECONDS)
+            except RpcError:  # old rates must not pass for new ones; the alarms tell why there are none
+                self.traffic = {}
             self._changed()
             await asyncio.sleep(began + RATES_SECONDS - time.monotonic())

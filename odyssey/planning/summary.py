@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any, TypeVar
 
 from odyssey.model.inventory import Inventory
@@ -145,6 +146,10 @@ def _counts(snapshot: Snapshot) -> dict[str, tuple[Network, int]]:
     return {key: (network, state.count) for key, (network, state) in _networks(snapshot).items()}
 
 
+def _uncounted(network: Network) -> Network:
+    return replace(network, scale=replace(network.scale, count=None))
+
+
 def _network_text(item: tuple[Network, int]) -> str:
     network, count = item
     return f"{network.subnet}, VLAN {network.vlan}, image {network.image}, {plural(count, 'node')}"
@@ -163,6 +168,8 @@ def _network_change(old: tuple[Network, int], new: tuple[Network, int]) -> str:
     if "health" in later and old[0].recipe.health != new[0].recipe.health:
         later.remove("health")  # another question replaces the nodes
     note = f" ({', '.join(later)}: for nodes that start from now on)" if later else ""
+    if not parts and _uncounted(old[0]) == _uncounted(new[0]):
+        return f"keeps {plural(new[1], 'node')}; only scale.count in its document changes"
     return (", ".join(parts) or "dependencies, exposure or peers") + note
 
 
@@ -171,6 +178,8 @@ def _rollouts(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     for key in sorted(after.rollouts.keys() & before.networks.keys()):
         old, new = before.rollout(key).wanted, after.rollout(key).wanted
         was, becomes = before.made(key, old), after.made(key, new)
+        if old == new and (stands := before.rollout(key).state) != after.rollout(key).state:
+            yield Change("~", "rollout", key, f"{stands} -> {after.rollout(key).state}")
         if old == new or was is None or becomes is None:
             continue
         count = sum(node.revision != new for node in before.nodes_of(key))

@@ -139,6 +139,7 @@ class Cluster:
         ]  # fmt: skip
         view = {
             "tag": f"1.{count}", "index": 1, "time": time.time(), "platform": None, "seconds": 8, "unread": [],
+            "partial": False,
             **Picture(state, self.sight, self.traffic(count)).to_json(), "networks": networks,
             "faults": [alarm.to_json() for alarm in alarms_of(self.sight)], "calls": [], "events": [],
         }  # fmt: skip

@@ -61,11 +61,11 @@ async def staged(folder: Path, view: Json) -> AsyncIterator[Stage]:
     with listening(config) as listener:
         stage = Stage(config, view, f"https://127.0.0.1:{listener.getsockname()[1]}/#code=any")
         server = Server(config, Routes(config, stage).application())
-        serving = asyncio.create_task(server.serve([listener]))
+        serving = asyncio.create_task(server.serve(listener, stop := asyncio.Event()))
         try:
             yield stage
         finally:
-            server.should_exit = True
+            stop.set()
             await serving
 
 

@@ -5,6 +5,7 @@ import {render} from './vendor/lit-html.js';
 import {link, parse} from './address.js';
 import * as api from './api.js';
 import {changing} from './changing.js';
+import {NEW} from './draft.js';
 import {page} from './frame.js';
 import {listen} from './keys.js';
 import {parted, sum} from './words.js';
@@ -27,10 +28,10 @@ function update(part) {
 function draw() {
   drawing = false;
   const start = performance.now();
+  Object.entries(questions(state)).forEach(ask); // first: no answer to another question is drawn
   render(page(state, act), document.body);
   performance.clearMeasures('draw');
   performance.measure('draw', {start});
-  Object.entries(questions(state)).forEach(ask);
 }
 
 /** What the address needs besides the view: `[method, params, stamp]`. Each is asked again when its stamp changes. */
@@ -45,7 +46,7 @@ function questions({at, view, me}) {
       events: ['event.list', {platform, words, before}, !before && view.events[0]?.index],
       trace: at.tx && ['bus.trace', {id: at.tx}, view.calls.flatMap(one => one.steps).find(one => one.tx === at.tx)],
     },
-    change: {platform: of && of !== '+' && ['platform.show', {platform: of}, view.index]},
+    change: {platform: of && of !== NEW && ['platform.show', {platform: of}, view.index]},
     path: {path: from && to && ['fabric.path', {from, to, port, protocol}, state.pathAsked]},
   }[at.place];
   return Object.fromEntries(Object.entries(wanted).filter(([, question]) => question));
@@ -53,7 +54,7 @@ function questions({at, view, me}) {
 
 async function ask([name, [method, params, stamp]]) {
   const about = JSON.stringify(params), key = JSON.stringify([stamp, state.returns]), had = state.answers[name];
-  if (state.lost || (had?.about === about && (had.key === key || had.asking))) return;
+  if (had?.about === about && (state.lost || had.key === key || had.asking)) return;
   const mine = {...(had?.about === about ? had : {}), about, key, asking: true}, {index, time} = state.view;
   const keep = answer => update({answers: {...state.answers, [name]: answer}});
   keep(mine);
@@ -136,8 +137,8 @@ const act = {
   focus: selector => queueMicrotask(() => document.querySelector(selector)?.focus()),
   theme: () => theme(getComputedStyle(document.documentElement).colorScheme === 'dark' ? 'light' : 'dark'),
   async signOut() {
-    const left = {view: null, me: null, history: [], answers: {}, draft: {}, proposal: null, notice: null};
-    update(await api.signOut().then(() => ({...left, signedOut: 'you have signed out'}), error => ({notice: error.message})));
+    const left = {view: null, me: null, history: [], answers: {}, draft: {}, proposal: null};
+    update({...left, notice: await api.signOut().then(() => null, error => error.message)});
     follow();
   },
 };

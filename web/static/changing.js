@@ -3,103 +3,128 @@
 
 import {link} from './address.js';
 import * as api from './api.js';
-import {edited, read} from './draft.js';
+import {NEW, edited, read} from './draft.js';
 import {parted} from './words.js';
 
+/** For so long after the click a call that has not arrived is sent again. */
+const RESEND_MS = 60_000;
+
 const newId = () => `web-${crypto.randomUUID().replaceAll('-', '').slice(0, 10)}`;
-const epoch = view => view.tag.split('.')[0];
+
+/** What `addPlatform` is called with, from the document as it is now, and what a person has to be warned of. */
+async function fromDraft(of, {text, base, edits}, declare, platforms = []) {
+  const shown = of === NEW ? null : await api.call('platform.show', {platform: of});
+  const document = text === undefined ? edited(shown, edits, declare) : read(text), name = document?.platform;
+  let note;
+  if (name !== of && platforms.includes(name)) note = `There is a platform ${name}, and this document replaces it.`;
+  else if (name !== of && shown) note = `This is the document of a new platform; ${of} stays as it is.`;
+  else if (text !== undefined && shown && JSON.stringify(shown.document) !== base) {
+    note = `Somebody has applied another document of ${of} since you began to write. This one replaces it.`;
+  }
+  return {service: 'addPlatform', system: {document}, note};
+}
 
 /**
- * The acts that change `state.proposal`: `{title, make, request, plan, old, error, sent, call}`. `make` gives
- * `{service, system, note}` from the state as it is then, for each plan anew.
+ * The acts that change `state.proposal`. Of that, `make` gives `{service, system, note}` for each plan anew; `plan` and
+ * `error` are what planning gave, `old` the plan before and why it was given up. `sent`, `call` and `over`
+ * follow Apply.
  */
 export function changing(now, act) {
-  const set = (proposal, part) => now().proposal?.id === proposal.id && act.update({proposal: {...now().proposal, ...part}});
+  const isCurrent = proposal => now().proposal?.id === proposal.id && !now().proposal.over;
+  const set = (proposal, part) => isCurrent(proposal) && act.update({proposal: {...now().proposal, ...part}});
 
-  async function plan({title, make, after, options}, old) {
-    const proposal = {id: newId(), title, make, after, options, old};
+  async function plan({title, make, draft, back, returns, options}, old) {
+    const proposal = {id: newId(), title, make, draft, back, returns, options, old};
     act.update({proposal});
     try {
       const {service, system, note} = await make();
       const request = {SYSServiceID: service, id: proposal.id, data: [{System: system}]};
-      set(proposal, {request, note, plan: await api.call('service.call', {...request, options: {...options, dryRun: true}})});
+      const planned = await api.call('service.call', {...request, options: {...options, dryRun: true}});
+      set(proposal, {request, note, plan: planned});
     } catch (error) {
       set(proposal, {error});
     }
-    if (now().proposal?.id === proposal.id) act.focus('#proposal');
+    if (isCurrent(proposal)) act.focus('#proposal');
   }
 
-  /** With the same id it is the same call, however often it is sent. */
-  async function send(proposal) {
-    const options = {...proposal.options, index: proposal.plan.plan.index};
-    set(proposal, {sent: {epoch: epoch(now().view), waiting: true}, error: null});
+  const planAnew = (proposal, why) => isCurrent(proposal) && plan(proposal, {...proposal.plan, why});
+
+  async function send(proposal, at) {
+    set(proposal, {sent: {at, waiting: true}, error: null});
     try {
+      const options = {...proposal.options, index: proposal.plan.plan.index};
       const answer = await api.call('service.call', {...proposal.request, options});
-      set(proposal, {sent: {epoch: epoch(now().view)}});
-      if (answer.state !== 'running') end(proposal, {state: answer.state, reason: answer.error?.message, steps: []});
+      set(proposal, {sent: {at}});
+      if (answer.state !== 'running') end(proposal, answer);
     } catch (error) {
-      if (error.unsure) set(proposal, {sent: {lost: error.message}});
-      else if (error.code === 'index_changed') end(proposal, error);
+      if (error.unsure) set(proposal, {sent: {at, lost: error.message}});
+      else if (error.code === 'index_changed') planAnew(proposal, 'moved');
       else set(proposal, {sent: null, error});
     }
   }
 
+  /**
+   * The view has nothing of a call: it never arrived, odysseyd has restarted, or it is long over. One that was begun is
+   * never sent again, for odysseyd would take it up whatever the index, and undo what others have done since.
+   */
+  async function inquire(proposal) {
+    const {at, lost} = proposal.sent;
+    set(proposal, {sent: {at, lost, waiting: true}});
+    const answer = await api.call('call.show', {id: proposal.id}).catch(error => ({failure: error}));
+    set(proposal, {sent: {at, lost: answer.failure && (lost ?? answer.failure.message)}});
+    if (!isCurrent(proposal)) return;
+    if (answer.failure?.code === 'not_found') {
+      if (lost && Date.now() - at < RESEND_MS) send(proposal, at);
+      else planAnew(proposal, proposal.call ? 'interrupted' : 'lost');
+    } else if (answer.state === 'interrupted') planAnew(proposal, 'interrupted');
+    else if (answer.state && answer.state !== 'running') end(proposal, answer);
+  }
+
+  /** `call` is one of the view, or an answer of odysseyd. */
   function end(proposal, call) {
-    if (now().proposal?.id !== proposal.id || now().proposal.over) return;
-    if (call.code === 'index_changed') return void plan(proposal, proposal.plan);
-    set(proposal, {call, over: true});
+    if (call.code === 'index_changed') planAnew(proposal, 'moved');
+    if (!isCurrent(proposal)) return;
+    set(proposal, {call: {steps: [], reason: call.error?.message, ...call}, over: true});
     if (call.state !== 'done') return;
-    if (now().draft.of && proposal.request.SYSServiceID === 'addPlatform' && !proposal.after) {
-      act.update({draft: {mode: now().draft.mode}});
-    }
-    if (proposal.after && now().at.place === 'change') act.go(proposal.after, 'main');
+    if (proposal.draft === now().draft) act.update({draft: {mode: now().draft.mode}});
+    if (proposal.returns && now().at.plan) act.go(proposal.back, 'main');
   }
 
-  async function fromDraft(of, {text, base, edits}, declare) {
-    const shown = of === '+' ? null : await api.call('platform.show', {platform: of});
-    const document = text === undefined ? edited(shown, edits, declare) : read(text);
-    const stale = text !== undefined && shown && JSON.stringify(shown.document) !== base;
-    const note = stale && `Somebody has applied another document of ${of} since you began to write. This one replaces it.`;
-    return {service: 'addPlatform', system: {document}, note};
-  }
-
-  function propose(platform, proposal) {
-    act.go(link(now().at, 'change', {of: platform}));
-    plan(proposal);
+  function propose(proposal) {
+    plan({...proposal, back: location.hash});
+    act.go(link(now().at, 'change', {plan: 'alone'}));
   }
 
   return {
     /** A plan is of what stood in the form when it was made, so it goes when that changes. */
     edit(of, part) {
-      const {draft, proposal} = now();
-      const kept = proposal?.sent && !proposal.over ? proposal : null;
+      const {draft, proposal} = now(), kept = proposal?.sent && !proposal.over ? proposal : null;
       act.update({draft: {...(draft.of === of ? draft : {mode: draft.mode}), of, ...part}, proposal: kept});
     },
     discard: () => act.update({draft: {mode: now().draft.mode}, proposal: null}),
     planDraft(of) {
-      const draft = now().draft.of === of ? now().draft : {};
-      plan({title: of === '+' ? 'a new platform' : `platform ${of}`, make: () => fromDraft(of, of === '+' ? {text: '', ...draft} : draft)});
+      const draft = now().draft.of === of ? now().draft : {}, title = of === NEW ? 'this document' : `platform ${of}`;
+      plan({title, draft, make: async () => fromDraft(of, draft, {}, (await api.whoAmI()).platforms)});
     },
-    planOpening(title, {platform, declare}) {
-      propose(platform, {title, make: () => fromDraft(platform, {}, declare), after: location.hash});
-    },
+    planOpening: (title, {platform, declare}) =>
+      propose({title, returns: true, make: () => fromDraft(platform, {}, declare)}),
     /** A call on the network `key`; `more` is what it says beside the name. */
     planCall(title, service, key, more = {}) {
       const [platform, name] = parted(key);
-      propose(platform, {title, make: () => ({service, system: {platform, Network: {name, ...more}}})});
+      propose({title, make: () => ({service, system: {platform, Network: {name, ...more}}})});
     },
     planAgain: options => plan({...now().proposal, options: {...now().proposal.options, ...options}}),
     apply() {
-      if (!now().proposal.sent) send(now().proposal);
+      if (!now().proposal.sent) send(now().proposal, Date.now());
       act.focus('#proposal');
     },
-    /** Follow the call in a view. One that no odysseyd knows of is sent again: it never arrived, or was cut off. */
+    /** Follow the call in a new view. */
     follow(view) {
       const {proposal} = now(), call = view.calls.find(one => one.id === proposal?.id);
       if (!proposal?.sent || proposal.sent.waiting || proposal.over) return;
-      if (call?.state === 'running') set(proposal, {call, sent: {epoch: epoch(view)}});
-      else if (call) end(proposal, call);
-      else if (proposal.sent.lost || proposal.sent.epoch !== epoch(view)) send(proposal);
+      if (!call) inquire(proposal);
+      else if (call.state === 'running') set(proposal, {call, sent: {at: proposal.sent.at}});
+      else end(proposal, call);
     },
   };
 }

@@ -2,6 +2,9 @@
 // From what somebody typed into the form to a platform document. Pure. Nothing is judged here: odysseyd names each
 // fault with its path, so what is no number is sent as the text that it is.
 
+/** In place of a platform's name: one that there is not yet. */
+export const NEW = '+';
+
 const number = text => (/^\s*-?\d+(\.\d+)?\s*$/.test(text) ? Number(text) : text);
 const isObject = value => value !== null && typeof value === 'object' && !Array.isArray(value);
 
@@ -9,7 +12,8 @@ const isObject = value => value !== null && typeof value === 'object' && !Array.
 export function fields(network, count) {
   const {min = 1, max = 1, standby = 0} = network.scale ?? {};
   const thresholds = (network.thresholds ?? []).map(was => ({
-    was, metric: was.metric, target: `${was.target ?? ''}`, above: `${was.above?.value ?? ''}`, below: `${was.below?.value ?? ''}`,
+    was, metric: was.metric, target: `${was.target ?? ''}`,
+    above: `${was.above?.value ?? ''}`, below: `${was.below?.value ?? ''}`,
   }));
   return {count: `${count}`, min: `${min}`, max: `${max}`, standby: `${standby}`, image: network.image, thresholds};
 }
@@ -32,6 +36,7 @@ function editedNetwork(network, now, {image, thresholds, ...numbers}) {
   if (!network.scale && !Object.keys(numbers).length) return made;
   const scale = (made.scale = {min: 1, max: 1, ...network.scale});
   for (const [name, text] of Object.entries(numbers)) scale[name] = number(text);
+  if (made.thresholds || scale.count === '') delete scale.count; // then it keeps the nodes that it has
   // The count of the document would take back what was scaled since, although nobody has touched that field.
   if (now && !('count' in numbers) && 'count' in scale) {
     const kept = Math.min(Math.max(now.count, scale.min), scale.max);
@@ -54,7 +59,8 @@ export function merged(value, more) {
 export function edited(shown, edits = {}, declare = {}) {
   const now = new Map(shown.networks.map(one => [one.network, {count: one.count, automatic: 'thresholds' in one}]));
   const own = name => (Object.hasOwn(edits, name) ? edits[name] : {});
-  const networks = Object.entries(shown.document.networks).map(([name, one]) => [name, editedNetwork(one, now.get(name), own(name))]);
+  const networks = Object.entries(shown.document.networks)
+    .map(([name, one]) => [name, editedNetwork(one, now.get(name), own(name))]);
   return {...shown.document, networks: merged(Object.fromEntries(networks), declare)};
 }
 
@@ -73,8 +79,9 @@ function oneLine(value) {
   return `{${Object.entries(value).map(([key, one]) => `${JSON.stringify(key)}: ${oneLine(one)}`).join(', ')}}`;
 }
 
-/** The document in a text; throws what is wrong with it. A key that stands twice would silently lose its first value. */
-export function read(text) {
+/** The document in a text with `//` comments; throws what is wrong. JSON.parse would take a key that stands twice. */
+export function read(commented) {
+  const text = commented.replaceAll(/("(?:[^"\\\n]|\\.)*")|\/\/.*/g, '$1');
   let document;
   try {
     document = JSON.parse(text);
@@ -85,8 +92,9 @@ export function read(text) {
   for (const {0: token, 1: key, index} of text.matchAll(/("(?:[^"\\]|\\.)*")\s*:|"(?:[^"\\]|\\.)*"|[{}]/g)) {
     if (token === '{') open.push(new Set());
     else if (token === '}') open.pop();
-    else if (key && open.at(-1).has(key)) throw new Error(`${key} stands twice, again in line ${text.slice(0, index).split('\n').length}`);
-    else if (key) open.at(-1).add(key);
+    else if (key && open.at(-1).has(key)) {
+      throw new Error(`${key} stands twice, again in line ${text.slice(0, index).split('\n').length}`);
+    } else if (key) open.at(-1).add(key);
   }
   return document;
 }

@@ -1,78 +1,86 @@
 // SPDX-License-Identifier: AGPL-3.0-or-later
 // Now: the two pictures; beside them what is wrong, what is going on, and what happened.
 
-import {html, nothing} from './vendor/lit-html.js';
+import {html} from './vendor/lit-html.js';
 import {repeat} from './vendor/directives/repeat.js';
 import {choosing, link} from './address.js';
 import {details, held, rollout} from './details.js';
 import {fabric} from './fabric.js';
 import * as layout from './layout.js';
-import {named, prose, sign, steps, took, transaction} from './parts.js';
+import {named, prose, sign, soft, steps, transaction, when} from './parts.js';
 import {tiers} from './tiers.js';
-import {clock, plural, serving, some} from './words.js';
+import {clock, lasted, parted, plural, serving, some} from './words.js';
 
-const HAPPENED = 6, FAULTS = 6, FEW = 3;
+const HAPPENED = 6, FAULTS = 6, FEW = 3, FAILED_SECONDS = 120;
 
 export function now(state, act) {
-  const marks = layout.marks(state.view.faults), cards = layout.fabric(state.view);
+  const marks = layout.marks(state.view), cards = layout.fabric(state.view);
   return html`
     <div class="two">
       <div class="stack">${tiers(state, marks)} ${fabric(state, cards, marks)}</div>
       <div class="stack side">
-        ${state.at.pick ? details(state, act, cards) : nothing} ${wrong(state)} ${going(state, act)} ${happened(state)}
+        ${when(state.at.pick, () => details(state, act, cards))} ${wrong(state)} ${going(state, act)} ${happened(state)}
       </div>
     </div>`;
 }
 
-function wrong({at, view: {faults}}) {
-  const fault = one => {
-    const pick = layout.pickOfFault(one.subject);
+const folded = (items, title, template) => when(items.length, () => html`
+  <details><summary>${title}</summary><ul class="list">${template}</ul></details>`);
+
+function wrong({at, lost, view: {faults}}) {
+  const fault = ({severity, subject, text, remedy, since, affects}) => {
+    const pick = layout.pickOfFault(subject), follows = some(affects.map(one => parted(one)[1] || one));
+    const about = [severity, since && `since ${clock(since)}`, follows && `it also affects ${follows}`];
     return html`
-      <li>${sign(one.severity)} ${pick ? html`<a href=${choosing(at, pick)}>${one.text}</a>` : one.text}
-        <p class="soft">${one.severity}${one.since ? `, since ${clock(one.since)}` : ''}${
-          one.affects.length ? `; the cause of ${some(one.affects)}` : ''}</p>
-        <p><b>To do:</b> ${prose(one.remedy)}</p></li>`;
+      <li><b>${sign(severity)} ${pick ? html`<a href=${choosing(at, pick)}>${text}</a>` : text}</b>
+        ${soft(about.filter(Boolean).join('; '))}
+        <p><b>To do:</b> ${prose(remedy)}</p></li>`;
   };
+  const well = lost ? `Nothing was wrong at ${clock(lost.since)}` : html`${sign('good')} Nothing is wrong`;
+  const title = !faults ? 'Looking for faults …' : faults.length ? plural(faults.length, 'fault') : well;
   const more = faults?.slice(FAULTS) ?? [];
-  const title = !faults ? 'Asking all what is wrong …' : faults.length ? plural(faults.length, 'fault') : 'Nothing is wrong';
   return html`
-    <section id="faults" aria-labelledby="wrong">
-      <h2 id="wrong" aria-live="polite">${faults?.length === 0 ? html`<span class="sign good" aria-hidden="true">✓</span>` : nothing} ${title}</h2>
+    <section id="faults" aria-labelledby="wrong"><h2 id="wrong" aria-live="polite">${title}</h2>
       <ul class="list">${faults?.slice(0, FAULTS).map(fault)}</ul>
-      ${folded(more.length, `${more.length} more`, more.map(fault))}
+      ${folded(more, `${more.length} more`, more.map(fault))}
     </section>`;
 }
 
-/** What needs a look stands open; what is only routine is folded, and counted. */
+function calls(state, all) {
+  const call = one => {
+    const [reason, ...more] = one.reason.split('\n'), took = lasted((one.ended ?? state.view.time) - one.began);
+    return html`
+      <li><details ?open=${one.state === 'running'}>
+        <summary><b>${one.service}</b>${one.on && ` ${one.on}`}: ${one.state}
+          <span class="soft block">${one.by}, ${clock(one.began)}, ${took}</span>
+          <span class="block">${prose(reason)}</span></summary>
+        <p class="reason">${prose(more.join('\n'))}</p> ${steps(state, one)} ${soft(`Call ${one.id}`)}
+      </details></li>`;
+  };
+  return repeat(all, one => one.id, call);
+}
+
+/** What needs a look stands open; what is over or routine is folded, and counted. */
 function going(state, act) {
-  const {at, view} = state, failed = view.calls.filter(one => !['running', 'done'].includes(one.state));
-  const calls = [...view.calls.filter(one => one.state === 'running'), ...failed.slice(0, FEW)];
-  const rolling = view.networks.filter(one => one.rollout.state !== 'done');
+  const {at, view} = state;
+  const failed = view.calls.filter(one => one.state === 'failed' && one.ended > view.time - FAILED_SECONDS);
+  const open = [...view.calls.filter(one => one.state === 'running'), ...failed.slice(0, FEW)];
+  const ended = view.calls.filter(one => !open.includes(one));
+  const rolling = view.networks.filter(one => !['done', 'failed'].includes(one.rollout.state));
   const scaling = view.networks.filter(one => one.automatic || one.waits);
   const quiet = scaling.length > FEW ? scaling.filter(one => !one.hold && !one.limit && !one.waits) : [];
-  const ended = view.calls.filter(one => !calls.includes(one)), key = one => one.id;
-  const call = one => html`
-    <li><details ?open=${one.state === 'running'}>
-      <summary><b>${one.service}</b>${one.on && ` ${one.on}`}: ${one.state}
-        <span class="soft block">${one.by}, ${took(one, view)}</span></summary>
-      ${steps(state, one)} <p class="soft">Call ${one.id}</p></details>
-      ${one.reason ? html`<p class="reason">${prose(one.reason)}</p>` : nothing}</li>`;
   const network = one => named(at, `network/${one.network}`);
   const scales = one => html`<li><b>Scaling</b> of ${network(one)}: ${serving(one)} ${held(state, act, one)}</li>`;
-  if (!view.calls.length && !rolling.length && !scaling.length) return nothing;
-  return html`
+  return when(view.calls.length + rolling.length + scaling.length, () => html`
     <section id="going" aria-labelledby="going-on"><h2 id="going-on">What is going on</h2>
       <ul class="list">
         ${rolling.map(one => html`<li><b>Rollout</b> of ${network(one)}: ${rollout(state, act, one)}</li>`)}
-        ${scaling.filter(one => !quiet.includes(one)).map(scales)} ${repeat(calls, key, call)}
+        ${scaling.filter(one => !quiet.includes(one)).map(scales)} ${calls(state, open)}
       </ul>
-      ${folded(quiet.length, `${plural(quiet.length, 'network')} that scale by themselves`, quiet.map(scales))}
-      ${folded(ended.length, `${plural(ended.length, 'call')} of the last 10 minutes`, repeat(ended, key, call))}
-    </section>`;
+      ${folded(quiet, `Scaling of ${plural(quiet.length, 'network')}`, quiet.map(scales))}
+      ${folded(ended, `${plural(ended.length, 'call')} of the last 10 minutes`, calls(state, ended))}
+    </section>`);
 }
-
-const folded = (count, title, items) =>
-  (count > 0 ? html`<details><summary>${title}</summary><ul class="list">${items}</ul></details>` : nothing);
 
 const happened = state => html`
   <section id="happened" aria-labelledby="what-happened">
@@ -80,5 +88,5 @@ const happened = state => html`
     <ul class="list timed">${repeat(state.view.events.slice(0, HAPPENED), one => one.index, one => html`
       <li><time class="soft">${clock(one.time)}</time><span>${transaction(state, one.tx, one.text)}</span></li>`)}
     </ul>
-    ${state.view.events.length ? nothing : html`<p class="soft">Nothing so far.</p>`}
+    ${soft(!state.view.events.length && 'Nothing so far.')}
   </section>`;

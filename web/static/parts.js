@@ -3,39 +3,56 @@
 
 import {html, nothing} from './vendor/lit-html.js';
 import {choosing, link} from './address.js';
-import {clock, lasted, parted} from './words.js';
+import {parted, spoken} from './words.js';
 
-const SIGNS = {critical: '✕', major: '▲', minor: '●'};
+const SIGNS = {critical: '✕', major: '▲', minor: '●', good: '✓'};
+const STEPS = {finished: '✓', aborted: '✕', waiting: '○'};
+const PROGRAMS = 'odysseyctl|systemctl|journalctl|docker restart|df -h', VERBS = 'tells|shows|says|puts|has|prints';
+const COMMAND = new RegExp(`\`([^\`]+)\`|((?:${PROGRAMS})\\s.*?)(?=$|[;,)]|\\s(?:${VERBS})\\s)`);
+
+/** What `make` gives for a value that is there. */
+export const when = (value, make) => (value ? make(value) : nothing);
+
+/** The names whose value is true, for the attribute `class`. */
+export const classes = all => Object.keys(all).filter(name => all[name]).join(' ');
+
+export const soft = text => when(text, () => html`<p class="soft">${text}</p>`);
+export const banner = text => html`<p class="banner">${text}</p>`;
+export const leading = (address, label) => html`<a class="button" href=${address}>${label}</a>`;
+export const named = (at, pick) => html`<a href=${choosing(at, pick)}>${parted(pick)[1]}</a>`;
 
 /** By its shape first, for whoever sees no colour. */
-export const sign = severity =>
-  severity ? html`<span class="sign ${severity}" role="img" aria-label=${severity}>${SIGNS[severity]}</span>` : nothing;
-
-export const named = (at, pick) => html`<a href=${choosing(at, pick)}>${parted(pick)[1]}</a>`;
+export const sign = severity => when(severity, () =>
+  html`<span class="sign ${severity}" role="img" aria-label=${severity}>${SIGNS[severity]}</span>`);
 
 /** A sentence with its commands set apart; each reaches to the end of its clause. */
 export const prose = text =>
-  text.split(/`([^`]+)`|((?:odysseyctl|systemctl|journalctl|docker restart|df -h)\s.*?)(?=$|[;,)]|\s(?:tells|shows|says|puts|has|prints)\s)/)
-    .map((part, at) => (part && at % 3 ? html`<code>${part}</code>` : part));
+  spoken(text).split(COMMAND).map((part, place) => (part && place % 3 ? html`<code>${part}</code>` : part));
 
-export const failure = error => html`
-  <div class="failure" role="alert">${sign('critical')} ${prose(error.message)}
-    ${error.faults?.length ? html`<ul>${error.faults.map(one => html`<li>${one.message}</li>`)}</ul>` : nothing}
+export const failure = ({message, faults = []}) => html`
+  <div class="failure" role="alert">${sign('critical')} ${prose(message)}
+    <ul>${faults.map(one => html`<li>${prose(one.message)}</li>`)}</ul>
   </div>`;
 
 /** An answer that was asked for: `show` makes the template of its value. */
-export const answered = (answer, show) =>
-  answer?.error ? failure(answer.error) : answer?.value ? show(answer.value) : html`<p class="soft">Asking …</p>`;
+export function answered(answer, show) {
+  if (answer?.error) return failure(answer.error);
+  return answer?.value ? show(answer.value) : soft('Asking …');
+}
 
 /** Pairs of a name and a value; those without a value are left out. */
-export const facts = pairs =>
-  html`<dl>${Object.entries(pairs).map(([name, value]) => (value ? html`<dt>${name}</dt><dd>${value}</dd>` : nothing))}</dl>`;
+export const facts = pairs => html`
+  <dl>${Object.entries(pairs).map(([name, value]) => when(value, () => html`<dt>${name}</dt><dd>${value}</dd>`))}</dl>`;
 
-export const table = (label, headings, rows) => html`
+export const table = (label, headings, rows) => when(rows.length, () => html`
   <div class="scroll" tabindex="0" role="group" aria-label=${label}><table>
     <thead><tr>${headings.map(one => html`<th scope="col">${one}</th>`)}</tr></thead>
     <tbody>${rows.map(row => html`<tr>${row.map(one => html`<td>${one}</td>`)}</tr>`)}</tbody>
-  </table></div>`;
+  </table></div>`);
+
+/** The options of a list; `label` words a value. */
+export const options = (values, chosen, label) =>
+  values.map(value => html`<option value=${value} .selected=${value === chosen}>${label(value)}</option>`);
 
 /** Why no button that changes something may be pressed; empty if they may. */
 export const barred = ({me, lost}) => (lost ? 'the page is not live' : me.readOnly ? 'this session is read-only' : '');
@@ -46,16 +63,15 @@ export const planning = (state, label, click) =>
 
 /** Only who may see all may read transactions. */
 export const transaction = ({at, me}, tx, label = tx) =>
-  tx && me.all ? html`<a href=${link(at, 'events', {...(at.place === 'events' && at), tx})}>${label}</a>` : label;
+  (tx && me.all ? html`<a href=${link(at, 'events', {...(at.place === 'events' && at), tx})}>${label}</a>` : label);
 
-const STEPS = {finished: '✓', aborted: '✕', waiting: '○'};
-
-export const steps = (state, call) => html`
-  <ol class="steps">${call.steps.map(one => html`
-    <li><span aria-hidden="true">${STEPS[one.state] ?? '▸'}</span>
-      <span>${transaction(state, one.tx, one.title)} <span class="soft">${one.state}${
-        one.waitsFor.length ? `, waits for ${one.waitsFor.join(', ')}` : ''}${one.note && `: ${one.note}`}</span></span></li>`)}
-    ${call.of > call.steps.length ? html`<li class="soft">${call.of - call.steps.length} more steps</li>` : nothing}
-  </ol>`;
-
-export const took = (call, view) => `${clock(call.began)}, ${lasted((call.ended ?? view.time) - call.began)}`;
+export function steps(state, call) {
+  const stands = ({state: word, waitsFor, note}) =>
+    [word, waitsFor.length && `waits for ${waitsFor.join(', ')}`, note].filter(Boolean).join('; ');
+  return html`
+    <ol class="steps">${call.steps.map(one => html`
+      <li><span aria-hidden="true">${STEPS[one.state] ?? '▸'}</span>
+        <span>${transaction(state, one.tx, one.title)} <span class="soft">${stands(one)}</span></span></li>`)}
+    </ol>
+    ${soft(call.of > call.steps.length && `and ${call.of - call.steps.length} more steps`)}`;
+}

@@ -22,7 +22,8 @@ export function lasted(seconds) {
   if (seconds < 0.9995) return `${Math.round(Math.max(0, seconds) * 1000)} ms`;
   if (seconds < 60) return `${seconds.toFixed(seconds < 10 ? 1 : 0)} s`;
   const minutes = Math.floor(seconds / 60);
-  return minutes < 60 ? `${minutes} min ${Math.floor(seconds % 60)} s` : `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
+  if (minutes < 60) return `${minutes} min ${Math.floor(seconds % 60)} s`;
+  return `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
 }
 
 /** The local time of RFC 3339 or of seconds since 1970, with its day unless that is today. */
@@ -46,6 +47,10 @@ export function parted(text = '') {
 /** `4 nodes`, or `3 of 4 nodes` while a network lacks some. */
 export const serving = ({admitted, count}) =>
   (admitted < count ? `${admitted} of ${plural(count, 'node')}` : plural(admitted, 'node'));
+
+/** A text without the way into a call that nobody here has written: what is left is the place in the document. */
+export const spoken = text =>
+  text.replaceAll('$.data[0].System.document', '$$').replaceAll(/\$\.data\[0\]\.System\.[\w.]+: /g, '');
 
 export const STATES = {
   serves: 'serves', standby: 'stands by', drains: 'drains', prepared: 'is being prepared', failed: 'has failed',

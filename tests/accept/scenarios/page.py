@@ -23,6 +23,7 @@ from tests.page import drawing
 from tests.page.browser import Tab, chromium
 from tests.page.large import SIZES
 from tests.page.visit import BLOG, Visit
+from tests.waiting import until
 
 APPS = '#fabric .cell.serves[data-key^="node/shop-app-"]'
 BY_HAND = """([method, params]) => fetch(`api/rpc/${method}`, {method: 'POST', body: JSON.stringify(params)})
@@ -313,7 +314,7 @@ class Keyboard(PageScenario):
 
 class BadDay(PageScenario):
     name = "page-10"
-    title = "the page says when it is not live, goes on by itself, and applies once across a kill of odysseyd"
+    title = "the page says when it is not live, goes on by itself, and takes up no call without a new plan"
 
     async def play(self, visit: Visit) -> None:
         tab, world = await visit.open(), visit.shop.world
@@ -337,10 +338,22 @@ class BadDay(PageScenario):
         await tab.press("Plan")
         await tab.press("Apply")
         await tab.shows("#proposal .steps", "preparing")
+        await tab.page.context.set_offline(True)
         await world.kill("odysseyd")
         await world.start("odysseyd")
-        await tab.shows("#proposal h3", "Done")
         await world.settled()
+        await world.ctl("network", "scale", "shop/app", "3")
+        await tab.page.context.set_offline(False)
+        await tab.shows("#proposal .banner", "The call was cut off")
+        await tab.shows(".new .changes", "3 -> 6")
+        visit.shop.check(len(await world.nodes("app", "admitted")) == 3, "the page has undone a colleague's change")
+        await world.settled()
+        await tab.press("Plan")
+        await expect(tab.page.locator(".old")).to_have_count(0)
+        await tab.shows(".new .changes", "3 -> 6")
+        await tab.page.route("**/service.call", lambda route: route.abort(), times=1)
+        await tab.press("Apply")
+        await tab.shows("#proposal h3", "Done")
         visit.shop.check(len(await world.nodes("app", "admitted")) == 6, "the call was not carried out once")
         await world.ctl("session", "end", "operator/local:root")
         await visit.within(5, "signed out", tab.shows(".banner", "this session has ended"))
@@ -348,3 +361,39 @@ class BadDay(PageScenario):
     @staticmethod
     async def _live(tab: Tab) -> None:
         await expect(tab.page.locator(".live.off")).to_have_count(0)
+
+
+class Steering(PageScenario):
+    name = "page-11"
+    title = "a first threshold, a hold and its end, a rollout paused and resumed, a node removed: each by its plan"
+
+    async def play(self, visit: Visit) -> None:
+        tab, world = await visit.open(), visit.shop.world
+
+        async def apply(button: str, line: str) -> None:
+            await tab.press(button)
+            await tab.shows(".new .changes", line)
+            await until(done, line)
+
+        async def done() -> int:
+            with contextlib.suppress(Error):  # again and again, for a rollout moves the index
+                await tab.page.get_by_role("button", name="Apply").click(timeout=500)
+            return await tab.page.locator("#proposal h3", has_text="Done").count()
+
+        await tab.go("change")
+        await tab.page.get_by_role("group", name="app", exact=True).get_by_text("+ Threshold").click()
+        await apply("Plan", "thresholds")
+        await type_count(tab, 4)
+        await apply("Hold at 4 …", "2 -> 4")
+        restart = asyncio.create_task(world.ctl("rollout", "restart", "shop/app", check=False))
+        for button, line in (("Pause …", "running -> paused"), ("Resume …", "paused -> running")):
+            await tab.go("now")
+            await apply(button, line)
+        await restart
+        await tab.go("now")
+        await expect(tab.page.locator("#going progress")).to_have_count(0)
+        node = (await world.nodes("app", "admitted"))[0]["node"]
+        await tab.go(f"now?pick=node/{node}")
+        await apply(f"Remove {node} …", node)
+        await tab.go("now")
+        await apply("End the hold …", "by itself again")

@@ -216,6 +216,11 @@ def test_fewer_standby_nodes_than_wanted() -> None:
     assert (found.severity, found.text) == (Severity.MINOR, "shop/lb has 0 of 1 standby node")
 
 
+def test_a_port_that_is_down_tells_what_its_host_has_left() -> None:
+    found = one(sight(fabric=samples.report(down=(SwitchPort("sw1", 2),))))
+    assert found.text == "port sw1:2 (host h2 eth0) is down: h2 goes on over sw2:2, and has no cable to spare"
+
+
 def test_a_trunk_is_down_once_and_a_border_is_cut() -> None:
     trunk = one(sight(fabric=samples.report(down=(SwitchPort("sw1", 101), SwitchPort("sw2", 101)))))
     assert trunk.text == "port sw1:101 (switch sw2 port 101) is down"

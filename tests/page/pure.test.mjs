@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: AGPL-3.0-or-later
+// `node --test tests/page`: the files of the page that need no browser.
+
+import assert from 'node:assert/strict';
+import test from 'node:test';
+import {back, link, parse} from '../../web/static/address.js';
+import {edited, fields, read, written} from '../../web/static/draft.js';
+import {fabric, found, marks, pickOfFault, tiers} from '../../web/static/layout.js';
+import {lasted, rate, sum} from '../../web/static/words.js';
+
+const graph = (names, ...lines) => tiers({
+  networks: names.map(network => ({network})),
+  tiers: lines.map(([from, to, bits = null]) => ({from, to, bits})),
+});
+const places = ({boxes}) => Object.fromEntries(boxes.map(box => [box.id, [box.column, box.row]]));
+
+test('a rate has three digits, and one that nobody knows is not 0', () => {
+  assert.deepEqual([0, 999, 999_600, 20_940_000, null].map(one => rate(one)),
+    ['0 bit/s', '999 bit/s', '1 Mbit/s', '20.9 Mbit/s', '– bit/s']);
+  assert.deepEqual([sum([]), sum([null]), sum([null, 0]), sum([1, null, 2])], [null, null, 0, 3]);
+  assert.deepEqual([0.017, 1.84, 185].map(lasted), ['17 ms', '1.8 s', '3 min 5 s']);
+});
+
+test('an address gives back what was put in, and anything else is Now', () => {
+  const at = {place: 'path', platform: 'shop', from: 'shop/lb', to: 'a b&c=#'};
+  assert.deepEqual(parse(link({}, 'path', at)), at);
+  for (const odd of ['', '#', '#/constructor', '#/?place=path', '#code=x']) assert.equal(parse(odd).place, 'now');
+  assert.equal(back({place: 'events', words: 'h1', tx: 't.1'}), '#/events?words=h1');
+});
+
+test('a tier stands behind the longest way to it, and has the sum of what ends in it', () => {
+  const laid = graph(['s/a', 's/b', 's/c'],
+    ['border/e', 's/a', 1], ['s/a', 's/b', 2], ['s/b', 's/c', 4], ['s/a', 's/c', 8], ['s/c', 's/c', 16]);
+  assert.deepEqual(places(laid), {'s/a': [1, 0], 's/b': [2, 0], 's/c': [3, 0], 's from border/e': [0, 0]});
+  assert.deepEqual(laid.boxes.map(box => box.bits), [1, 2, 28, 1]);
+});
+
+test('no two tiers share a place, whatever depends on what', () => {
+  const names = ['s/a', 's/b', 's/c', 't/a'], pairs = names.flatMap(a => names.map(b => [a, b]));
+  for (let chosen = 0; chosen < 2 ** pairs.length; chosen += 7) {
+    const laid = graph(names, ...pairs.filter((_, place) => chosen >> place & 1));
+    assert.equal(new Set(Object.values(places(laid)).map(String)).size, names.length);
+    assert.ok(laid.boxes.every(box => box.column >= 0 && box.column < laid.columns && box.row < laid.rows));
+  }
+});
+
+test('switches that share a host are one card, and those without one are spines', () => {
+  const to = (...names) => ({ports: names.map(name => ({attached: {kind: 'host', name}}))});
+  const switches = {l10: to('c'), l1: to('a'), l2: to('a', 'b'), l3: to('b'), s1: to()};
+  const cards = fabric({nodes: [], fabric: {switches, hosts: {a: {}, b: {}, c: {}}, borders: {}}});
+  assert.deepEqual(cards.spines.map(card => card.switches), [['s1']]);
+  assert.deepEqual(cards.racks.map(card => [card.switches, card.stations.map(one => one.name)]),
+    [[['l1', 'l2', 'l3'], ['a', 'b']], [['l10'], ['c']]]);
+});
+
+test('a whole name or address is found first, and a fault leads to what is drawn', () => {
+  const nodes = [['a-b-10', '10.0.0.20'], ['a-b-1', '10.0.0.200']].map(([node, address]) => ({node, address}));
+  const view = {networks: [], nodes, fabric: {switches: {}, hosts: {}, borders: {}}};
+  assert.deepEqual(['A-B-1', '10.0.0.20'].map(text => found(view, text)[0].name), ['a-b-1', 'a-b-10']);
+  assert.deepEqual(['port/sw1:2', 'rollout/s/a', 'netconf', 'tx/1'].map(pickOfFault),
+    ['switch/sw1', 'network/s/a', null, null]);
+});
+
+test('a network is marked for its nodes and for the host that it has lost, a host for its port', () => {
+  const faults = [
+    ['critical', 'host/h1', ['network/s/db', 'nic/h1:eth0']], ['major', 'port/sw1:2', []], ['minor', 'node/s-db-1', []],
+    ['minor', 'node/s-app-1', []],
+  ].map(([severity, subject, affects]) => ({severity, subject, affects}));
+  const nodes = ['db', 'app'].map(name => ({node: `s-${name}-1`, network: `s/${name}`}));
+  const switches = {sw1: {ports: [{port: 2, attached: {kind: 'host', name: 'h2'}}]}};
+  const marked = marks({faults, nodes, fabric: {switches}});
+  assert.deepEqual(['network/s/db', 'network/s/app', 'host/h2', 'switch/sw1'].map(pick => marked.get(pick)),
+    ['critical', 'minor', 'major', undefined]);
+});
+
+const rule = {metric: 'cpuPercent', above: {value: 80, addNode: 2}, below: {value: 5}, upAfter: 9};
+const shown = {
+  document: {platform: 's', networks: {
+    fixed: {image: 'f:1', scale: {min: 1, max: 8, count: 2}, dependsOn: {auto: {ports: [{port: 1}]}}},
+    auto: {image: 'a:1', scale: {min: 1, max: 8}, thresholds: [rule]},
+    constructor: {image: 'c:1'},
+  }},
+  networks: [{network: 'fixed', count: 5}, {network: 'auto', count: 3, thresholds: []}],
+};
+
+test('a count that nobody has touched stays what it is now', () => {
+  const {fixed, auto, constructor} = edited(shown, {fixed: {image: ' f:2 '}}).networks;
+  assert.deepEqual([fixed.image, fixed.scale.count, 'count' in auto.scale], ['f:2', 5, false]);
+  assert.deepEqual(constructor, {image: 'c:1'});
+  assert.equal(edited(shown, {fixed: {max: '3'}}).networks.fixed.scale.count, 3);
+  assert.equal(edited(shown, {fixed: {count: 'many'}}).networks.fixed.scale.count, 'many');
+});
+
+test('a threshold keeps what the form does not show, and takes the count out', () => {
+  const first = {metric: 'cpuPercent', target: '60', above: '', below: ''};
+  assert.deepEqual(edited(shown, {fixed: {thresholds: [first]}}).networks.fixed.scale, {min: 1, max: 8});
+  const [row] = fields(shown.document.networks.auto, 3).thresholds;
+  assert.deepEqual(edited(shown, {auto: {thresholds: [{...row, above: '70', below: ''}]}}).networks.auto.thresholds,
+    [{metric: 'cpuPercent', above: {value: 70, addNode: 2}, upAfter: 9}]);
+  assert.ok(!('thresholds' in edited(shown, {auto: {thresholds: []}}).networks.auto));
+});
+
+test('what a path would declare is added to what is declared', () => {
+  const declare = {fixed: {dependsOn: {auto: {ports: [{port: 2}]}}}};
+  assert.deepEqual(edited(shown, {}, declare).networks.fixed.dependsOn.auto.ports, [{port: 1}, {port: 2}]);
+});
+
+test('a document is read as it was written, and refused if a key stands twice', () => {
+  const document = {...shown.document, note: '{"a": 1, "a": 2} \\'};
+  assert.deepEqual(read(written(document)), document);
+  assert.throws(() => read('{"a": {"b": 1},\n"b": 2, "a": 3}'), /"a" stands twice, again in line 2/);
+  assert.throws(() => read('{'), /no JSON/);
+  assert.deepEqual(read('{"a": "http://x"} // "a": 2'), {a: 'http://x'});
+});
