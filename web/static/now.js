@@ -33,7 +33,7 @@ function wrong({at, lost, view: {faults}}) {
     const about = [severity, since && `since ${clock(since)}`, follows && `it also affects ${follows}`];
     return html`
       <li><b>${sign(severity)} ${pick ? html`<a href=${choosing(at, pick)}>${text}</a>` : text}</b>
-        ${soft(about.filter(Boolean).join('; '))}
+        <span class="soft">(${about.filter(Boolean).join('; ')})</span>
         <p><b>To do:</b> ${prose(remedy)}</p></li>`;
   };
   const well = lost ? `Nothing was wrong at ${clock(lost.since)}` : html`${sign('good')} Nothing is wrong`;
