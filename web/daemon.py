@@ -53,9 +53,10 @@ async def run(config: Config, stop: asyncio.Event | None = None) -> None:
             loops = [group.create_task(one) for one in (upstream.run(), renewer.run(), keep_telling(upstream.standing))]
             host, port = listener.getsockname()[:2]
             tell_ready(_log, f"{identity} listens on {host}, port {port}", pki_files(config.pki_dir))
-            await server.serve(listener, stop)
+            group.create_task(server.serve(listener, stop))
+            await stop.wait()
             notify("STOPPING=1")
-            for loop in loops:
+            for loop in loops:  # without odysseyd, requests that wait for it end at once
                 loop.cancel()
 
 

@@ -84,12 +84,13 @@ class Server:
         return len(self._open)
 
     async def serve(self, listener: socket.socket, stop: asyncio.Event) -> None:
-        """Until `stop`, and the requests in work have ended."""
+        """Until `stop`."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._uvicorn.serve(sockets=[]))
             accepting = group.create_task(self._accept(listener))
             await stop.wait()
-            accepting.cancel()
+            for task in (accepting, *self._open):  # a page asks again, and finds out what came of its call
+                task.cancel()
             self._uvicorn.should_exit = True
 
     async def _accept(self, listener: socket.socket) -> None:
@@ -115,7 +116,7 @@ class Server:
         with contextlib.suppress(OSError):  # a TimeoutError too
             # asyncio does so only for sockets that name their protocol; without it each answer waits 40 ms for an ACK.
             opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
+            await asyncio.get_running_loop().connect_accepted_socket(
                 lambda: http, opened, ssl=self._context.now(),
                 ssl_handshake_timeout=self._config.rdmp.handshake_timeout,
             )  # fmt: skip
@@ -123,7 +124,8 @@ class Server:
                 while not http.lost:
                     await asyncio.wait_for(http.moved.coming().wait(), self._config.request_seconds)
             finally:
-                transport.abort()
+                with contextlib.suppress(OSError):  # the transport's own abort fails in Python 3.11 once it has closed
+                    opened.shutdown(socket.SHUT_RDWR)
 
 
 class _Uvicorn(uvicorn.Server):

@@ -21,9 +21,10 @@ QUESTIONS = (
 """They change nothing, unless their `effect` says so. What `session.call` leads to is a call of its own."""
 OWN_RECORDS = frozenset({
     "service.call", "secret.set", "token.create", "tx.resolve", "audit.sign", "audit.archive", "ca.revoke", "ca.rotate",
-    "certificate.renew", "session.open", "session.close", "session.end", "store.doubt", "store.settle",
+    "certificate.renew", "session.create", "session.open", "session.close", "session.end", "store.doubt",
+    "store.settle",
 })  # fmt: skip
-"""They put their record into the commit that does the deed."""
+"""They put their record into the commit that does the deed; of a link that is its sign-in."""
 _ON = ("platform", "network", "node", "switch", "host", "role", "name", "subject", "id")
 _TOLD = ("user", "entrypoint", "to", "path", "image", "upload", "part", "backup", "reason")
 """No other parameter is recorded: it may be a secret."""

@@ -75,6 +75,7 @@ _SENTENCES = {
 }
 _OF_PLATFORMS = ("node.", "task.", "network.", "rollout.", "platform.", "secret.", "volume.moved")
 _ROUTINE = ("tx.prepared", "tx.stage", "tx.finished", "scaling.", "inside.logs", "switch.role", "controller.synced")
+_PROSE = frozenset({"text", "reason", "remedy", "title", "note", "limit", "waits"})
 _NAME = re.compile(r"[\w.-]{1,128}")
 WITHHELD = "(not shown: it names another platform)"
 
@@ -114,12 +115,11 @@ class Confined:
         self._stems = {f"{platform}-{name}" for name in (own.networks if own else ())}
         declared = {key for network in (own.networks.values() if own else ()) for key in network.depends_on}
         others = [one for name, one in {**state.platforms, **state.coming}.items() if platform not in (None, name)]
-        names = [f"platform {one.name}(?![\\w-])" for one in others]
+        names = [f"platform {one.name}" for one in others]
         for network in (network for one in others for network in one.networks.values()):
-            names.append(rf"{network.platform}-{network.name}-\w")
-            names += [] if network.key in declared else [rf"{network.key}(?![\w-])"]
-        ours = "".join(rf"(?!{stem}-\d+(?![\w-]))" for stem in self._stems)  # shop-app-x-1 is no node of shop/app
-        self._foreign = re.compile(rf"(?<![\w-]){ours}(?:{'|'.join(names)})") if names else None
+            names.append(rf"{network.platform}-{network.name}-\d+")
+            names += [] if network.key in declared else [network.key]
+        self._foreign = re.compile(rf"(?<![\w-])(?:{'|'.join(names)})(?![\w-])") if names else None
 
     def may_read(self, event: Event) -> bool:
         """Whether an event is about the platform; agents tell only the name of a node."""
@@ -135,11 +135,13 @@ class Confined:
         """A JSON value without the texts that name another platform: whoever wrote a reason may have seen more."""
         if self._foreign is None:
             return value
-        if isinstance(value, str):
-            return WITHHELD if self._foreign.search(value) else value
         if isinstance(value, Mapping):
-            return {key: self(one) for key, one in value.items()}
+            return {key: self.text(one) if key in _PROSE else self(one) for key, one in value.items()}
         return [self(one) for one in value] if isinstance(value, list | tuple) else value
+
+    def text(self, text: str | None) -> str | None:
+        """The same of one text."""
+        return WITHHELD if text and self._foreign is not None and self._foreign.search(text) else text
 
 
 def contains(event: Json, words: str) -> bool:

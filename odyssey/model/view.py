@@ -38,8 +38,7 @@ class Picture:
         """`fabric`, `nodes` and `tiers`."""
         nodes = [node for node in self._nodes() if self._shows(node["network"])]
         if self.platform is not None:
-            confined = Confined(self.state, self.platform)
-            nodes = [{**node, "reason": confined(node["reason"])} for node in nodes]
+            nodes = Confined(self.state, self.platform)(nodes)
         return {"fabric": self._fabric({node["host"] for node in nodes}), "nodes": nodes, "tiers": list(self._tiers())}
 
     def _shows(self, key: str) -> bool:

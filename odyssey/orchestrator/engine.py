@@ -225,7 +225,7 @@ class Engine:
         )
         flows, values = entries or {}, settings or {}
         return {
-            **work.workflow(planned, "planned", planned.index),
+            **work.workflow(planned, "planned", planned.index), "digest": planned.digest(),
             "switches": flows.get("switches", {}), "notes": flows.get("notes", {}), "controller": entries is not None,
             "settings": values.get("switches", {}), "netconf": settings is not None,
             "refusals": [*flows.get("refusals", []), *values.get("refusals", [])],
@@ -346,15 +346,13 @@ class Engine:
         )
         try:
             snapshot = await self._snapshot(work)
-            if work.call.goal is None and (index := asked.get("index")) not in (None, snapshot.index):
-                moved = f"the state moved from index {index} to {snapshot.index} since that plan; look at a new plan"
-                raise RpcError("index_changed", moved)
+            work.require_index(snapshot.index)
             goal = work.wish.goal(snapshot)
             left = {host: why for host, why in goal.gives_up().items() if host not in snapshot.present}
             if left and not asked.get("dryRun"):
                 await self._runner.do_without(left)
                 snapshot = await self._snapshot(work)
-            return goal, plan(snapshot, goal, PlanOptions() if work.undoing else options), snapshot
+            return goal, work.as_seen(plan(snapshot, goal, PlanOptions() if work.undoing else options)), snapshot
         except PlanRefused as refused:
             raise RpcError("refused", "the plan is refused", refused.faults) from refused
 

@@ -52,6 +52,18 @@ class Work:
         options: Mapping[str, Any] = self.call.request.get("options", {})
         return options
 
+    def require_index(self, index: int) -> None:
+        """Raise RpcError if the call has not begun, and was planned at another index."""
+        if self.call.goal is None and (seen := self.options.get("index")) not in (None, index):
+            moved = f"the state moved from index {seen} to {index} since that plan; look at a new plan"
+            raise RpcError("index_changed", moved)
+
+    def as_seen(self, planned: Plan) -> Plan:
+        """The plan, unless the caller has looked at another: hosts come and go, and no index tells. Raises RpcError."""
+        if self.call.goal is None and "digest" in self.options and self.options["digest"] != planned.digest():
+            raise RpcError("index_changed", "the plan is not the one that was looked at any more; look at a new plan")
+        return planned
+
     def workflow(self, planned: Plan, state: str, index: int) -> dict[str, Any]:
         """What every answer begins with (schema ``workflow``)."""
         trigger = self.trigger or {"kind": "call", "reason": self.call.request["SYSServiceID"]}

@@ -4,10 +4,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, astuple, dataclass, field, replace
 from typing import Any
 
-from schemas import Fault
+from schemas import Fault, mark
 
 
 class PlanRefused(ValueError):
@@ -299,6 +299,10 @@ class Plan:
     locks: frozenset[str]
     notes: tuple[str, ...] = ()
     afterwards: tuple[Sequel, ...] = ()
+
+    def digest(self) -> str:
+        """16 hexadecimal digits of its lines. A hold's is left out: its end follows from the time of the call."""
+        return mark([astuple(one) for one in self.changes if one.kind != "scaling"])
 
     def ahead(self) -> Plan | None:
         """The first steps, where they change no state and may take hours: they need only locks of their own."""

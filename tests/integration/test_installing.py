@@ -132,9 +132,7 @@ def test_the_name_server_is_set_up_as_its_page_says(walker: Walker, serving: str
 def test_the_page_is_set_up_as_its_documentation_says(walker: Walker, serving: str) -> None:
     said = walker.type(walker.blocks("page.md", "Setting it up"), "page")
     link = next(word for word in said.split() if "/#code=" in word)
-    fetch = f"urllib.request.urlopen({link!r}, context=ssl._create_unverified_context())"
-    asked = f"import ssl, urllib.request; print({fetch}.read())"
-    assert "<title>Odyssey" in walker.machines.must("h1", f"python3 -c {shlex.quote(asked)}")
+    assert "<title>Odyssey" in walker.machines.must("h1", f"curl -ksS {shlex.quote(link)}")
     _, findings = walker.doctor("h2")
     assert {one["result"] for one in findings if one["subject"] == "daemon/odyssey-web"} == {"ok"}
 

@@ -32,6 +32,9 @@ ROLES = {
 TREASURE = "what only the bank may know"
 CONFINED: dict[str, dict[str, Any]] = {
     "alarm.list": {"platform": "shop"},
+    "view.show": {"platform": "shop"},
+    "view.list": {},
+    "event.list": {"platform": "shop"},
     "node.list": {"platform": "shop"},
     "network.list": {"platform": "shop"},
     "platform.show": {"platform": "shop"},

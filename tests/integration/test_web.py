@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import http.client
 import json
 import ssl
@@ -131,9 +132,12 @@ async def running(link_life: float = 600.0, **settings: Any) -> AsyncIterator[Si
 
 
 @pytest.fixture
-async def site() -> AsyncIterator[Site]:
+async def site(caplog: pytest.LogCaptureFixture) -> AsyncIterator[Site]:
     async with running() as made:
         yield made
+    gc.collect()  # an error of a task is told when that goes
+    logged = [*caplog.get_records("call"), *caplog.records]
+    assert [one.getMessage() for one in logged if one.levelname == "ERROR" and "web/" in (one.exc_text or "")] == []
 
 
 async def test_a_link_signs_in_once_and_its_secrets_are_kept_nowhere(site: Site) -> None:
@@ -209,6 +213,20 @@ async def test_a_change_is_accepted_followed_in_the_view_and_recorded_as_the_per
     assert (await site.rpc(cookie, "service.call", scale(4, index=index)))[1]["state"] == "done"
     assert (await call())["by"] == "operator/alice"
     assert "operator/alice" in (audit := await site.audit()) and "web/web" not in audit
+
+
+async def test_a_plan_is_not_applied_if_a_host_of_it_has_gone_meanwhile(site: Site) -> None:
+    cookie = await site.sign_in()
+    seen = (await site.rpc(cookie, "service.call", scale(6, dryRun=True)))[1]
+    await site.orchestra.leave("h3")
+
+    async def another() -> Any:
+        planned = (await site.rpc(cookie, "service.call", scale(6, dryRun=True)))[1]
+        return planned if planned.get("digest") not in (None, seen["digest"]) else None
+
+    new = await until(another)
+    assert (await site.rpc(cookie, "service.call", scale(6, digest=seen["digest"])))[0] == 409
+    assert (await site.rpc(cookie, "service.call", scale(6, digest=new["digest"])))[0] in (200, 202)
 
 
 async def test_who_may_read_one_platform_gets_nothing_of_another(site: Site) -> None:

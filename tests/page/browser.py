@@ -9,6 +9,7 @@ import itertools
 import shutil
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from playwright.async_api import Browser, ConsoleMessage, Page, async_playwright, expect
@@ -17,6 +18,7 @@ from tests.page.packages import AXE
 
 WAIT_MS = 60_000
 """Others run beside a test; scenarios measure for themselves."""
+_PROGRAM = Path(__file__).with_name("undisturbed.py")
 _QUIET = ("--disable-background-networking", "--disable-component-update", "--disable-quic", "--disable-gpu")
 _OVERLAPS = """() => {
   const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), texts = [], found = [];
@@ -33,11 +35,12 @@ _OVERLAPS = """() => {
     const node = walker.currentNode, range = new Range();
     if (!node.data.trim() || !node.parentElement.checkVisibility()) continue;
     range.selectNode(node);
-    for (const box of range.getClientRects()) texts.push([node.data.trim(), clipped(box, node.parentElement)]);
+    for (const box of range.getClientRects()) texts.push([node, clipped(box, node.parentElement)]);
   }
   texts.forEach(([text, a], place) => texts.slice(0, place).forEach(([other, b]) => {
     const wide = Math.min(a.right, b.right) - Math.max(a.left, b.left);
-    if (wide > 2 && Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top) > 3) found.push(`${text} on ${other}`);
+    const high = Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top);
+    if (text !== other && wide > 2 && high > 3) found.push(`${text.data} on ${other.data}`);
   }));
   return found;
 }"""
@@ -59,11 +62,11 @@ _PLACES = """() => [...document.querySelectorAll('section, .card, [data-key]')]
 @contextlib.asynccontextmanager
 async def chromium() -> AsyncIterator[Browser]:
     """The one of this machine: Playwright's own cannot be fetched everywhere."""
-    if (program := shutil.which("chromium")) is None:
+    if shutil.which("chromium") is None:
         raise FileNotFoundError("chromium is not installed: make setup-tests")
     expect.set_options(timeout=WAIT_MS)
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=program, args=_QUIET)
+        browser = await playwright.chromium.launch(executable_path=_PROGRAM, args=_QUIET)
         try:
             yield browser
         finally:

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import {back, link, parse} from '../../web/static/address.js';
-import {edited, fields, read, written} from '../../web/static/draft.js';
+import {edited, fields, read, unapplied, written} from '../../web/static/draft.js';
 import {fabric, found, marks, pickOfFault, tiers} from '../../web/static/layout.js';
 import {lasted, rate, sum} from '../../web/static/words.js';
 
@@ -30,7 +30,7 @@ test('an address gives back what was put in, and anything else is Now', () => {
 
 test('a tier stands behind the longest way to it, and has the sum of what ends in it', () => {
   const laid = graph(['s/a', 's/b', 's/c'],
-    ['border/e', 's/a', 1], ['s/a', 's/b', 2], ['s/b', 's/c', 4], ['s/a', 's/c', 8], ['s/c', 's/c', 16]);
+    ['border/e', 's/a', 1], ['s/a', 's/b', 2], ['s/b', 's/c', 4], ['s/a', 's/c', 8], ['s/c', 's/c', 16], ['s/c', 's/a']);
   assert.deepEqual(places(laid), {'s/a': [1, 0], 's/b': [2, 0], 's/c': [3, 0], 's from border/e': [0, 0]});
   assert.deepEqual(laid.boxes.map(box => box.bits), [1, 2, 28, 1]);
 });
@@ -103,6 +103,12 @@ test('a threshold keeps what the form does not show, and takes the count out', (
 test('what a path would declare is added to what is declared', () => {
   const declare = {fixed: {dependsOn: {auto: {ports: [{port: 2}]}}}};
   assert.deepEqual(edited(shown, {}, declare).networks.fixed.dependsOn.auto.ports, [{port: 1}, {port: 2}]);
+});
+
+test('of a draft only that is left which was typed after its plan', () => {
+  const applied = {of: 's', edits: {app: {count: '4'}}};
+  assert.deepEqual(unapplied({of: 's', edits: {app: {count: '4'}, lb: {max: '3'}}}, applied).edits, {lb: {max: '3'}});
+  assert.equal(unapplied(applied, applied).of, undefined);
 });
 
 test('a document is read as it was written, and refused if a key stands twice', () => {

@@ -27,6 +27,7 @@ class Stage(Upstream):
         self.view = view
         self.link = link
         self._news = News()
+        self.over = asyncio.Event()
 
     def show(self, view: Json) -> None:
         """Have the page get another view."""
@@ -46,7 +47,7 @@ class Stage(Upstream):
                 platforms = {one["network"].partition("/")[0] for one in self.view["networks"]}
                 return {"all": True, "platforms": sorted(platforms)}
             case "view.show" if not inner.get("brief"):
-                await self._news.until(lambda: self.view["tag"] != inner.get("after"), 2.0)
+                await self._news.until(lambda: self.over.is_set() or self.view["tag"] != inner.get("after"), 2.0)
                 return self.view
             case "view.show" | "session.close":
                 return {}
@@ -61,11 +62,11 @@ async def staged(folder: Path, view: Json) -> AsyncIterator[Stage]:
     with listening(config) as listener:
         stage = Stage(config, view, f"https://127.0.0.1:{listener.getsockname()[1]}/#code=any")
         server = Server(config, Routes(config, stage).application())
-        serving = asyncio.create_task(server.serve(listener, stop := asyncio.Event()))
+        serving = asyncio.create_task(server.serve(listener, stage.over))
         try:
             yield stage
         finally:
-            stop.set()
+            stage.over.set()
             await serving
 
 

@@ -117,7 +117,10 @@ async function arrive() {
   }
   const at = parse(location.hash), other = at.platform !== state.at.platform;
   const answers = at.place === state.at.place ? state.answers : {};
-  update({at, answers, ...(other && {view: null, history: [], answers: {}, draft: {}, proposal: null})});
+  // A plan is of the place where it was made: beside another form its Apply would pass for that one's.
+  const stays = ['place', 'of', 'plan'].every(key => at[key] === state.at[key]);
+  const proposal = stays || (state.proposal?.sent && !state.proposal.over) ? state.proposal : null;
+  update({at, answers, proposal, ...(other && {view: null, history: [], answers: {}, draft: {}, proposal: null})});
   if (other || code !== null || !round) follow();
 }
 

@@ -36,10 +36,7 @@ function editor(state, act) {
     if (of === NEW && draft.text === undefined) act.edit(of, {text: EXAMPLE});
     if (!barred(state)) act.planDraft(of);
   };
-  const choose = ({target}) => {
-    act.update({proposal: null});
-    act.go(link(at, 'change', {of: target.value}));
-  };
+  const choose = ({target}) => act.go(link(at, 'change', {of: target.value}));
   const mode = (name, label, pressed) => html`
     <button type="button" aria-pressed=${pressed} ?disabled=${onlyText && !pressed}
       @click=${() => act.update({draft: {...state.draft, mode: name}})}>${label}</button>`;
@@ -61,7 +58,8 @@ function editor(state, act) {
 }
 
 function text(act, of, draft, shown) {
-  const typed = ({target}) => act.edit(of, {text: target.value, base: draft.base ?? JSON.stringify(shown?.document)});
+  const base = draft.base ?? JSON.stringify(shown && edited(shown));
+  const typed = ({target}) => act.edit(of, {text: target.value, base});
   return html`
     <label>The document of the platform
       <textarea rows="26" spellcheck="false" wrap="off" @input=${typed}

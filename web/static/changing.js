@@ -3,7 +3,7 @@
 
 import {link} from './address.js';
 import * as api from './api.js';
-import {NEW, edited, read} from './draft.js';
+import {NEW, edited, read, unapplied} from './draft.js';
 import {parted} from './words.js';
 
 /** For so long after the click a call that has not arrived is sent again. */
@@ -18,8 +18,8 @@ async function fromDraft(of, {text, base, edits}, declare, platforms = []) {
   let note;
   if (name !== of && platforms.includes(name)) note = `There is a platform ${name}, and this document replaces it.`;
   else if (name !== of && shown) note = `This is the document of a new platform; ${of} stays as it is.`;
-  else if (text !== undefined && shown && JSON.stringify(shown.document) !== base) {
-    note = `Somebody has applied another document of ${of} since you began to write. This one replaces it.`;
+  else if (text !== undefined && shown && JSON.stringify(edited(shown)) !== base) {
+    note = `${of} was changed or scaled since you began to write. This document takes that back.`;
   }
   return {service: 'addPlatform', system: {document}, note};
 }
@@ -52,7 +52,9 @@ export function changing(now, act) {
   async function send(proposal, at) {
     set(proposal, {sent: {at, waiting: true}, error: null});
     try {
-      const options = {...proposal.options, index: proposal.plan.plan.index};
+      // A rollout moves the index all the time, and whoever pauses one is in a hurry.
+      const {digest, plan: {index}} = proposal.plan, hurried = proposal.request.SYSServiceID === 'pauseRollout';
+      const options = {...proposal.options, digest, index: hurried ? null : index};
       const answer = await api.call('service.call', {...proposal.request, options});
       set(proposal, {sent: {at}});
       if (answer.state !== 'running') end(proposal, answer);
@@ -86,13 +88,14 @@ export function changing(now, act) {
     if (!isCurrent(proposal)) return;
     set(proposal, {call: {steps: [], reason: call.error?.message, ...call}, over: true});
     if (call.state !== 'done') return;
-    if (proposal.draft === now().draft) act.update({draft: {mode: now().draft.mode}});
+    if (proposal.draft) act.update({draft: unapplied(now().draft, proposal.draft)});
     if (proposal.returns && now().at.plan) act.go(proposal.back, 'main');
   }
 
   function propose(proposal) {
-    plan({...proposal, back: location.hash});
+    const back = location.hash;
     act.go(link(now().at, 'change', {plan: 'alone'}));
+    plan({...proposal, back});
   }
 
   return {

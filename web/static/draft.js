@@ -64,6 +64,16 @@ export function edited(shown, edits = {}, declare = {}) {
   return {...shown.document, networks: merged(Object.fromEntries(networks), declare)};
 }
 
+/** What is left of a draft once `applied` is done: only what was typed meanwhile. */
+export function unapplied(draft, applied) {
+  if (draft.of !== applied.of || draft.text !== applied.text) return draft;
+  const left = ([name, own]) =>
+    [name, Object.entries(own).filter(([part, one]) => one !== applied.edits?.[name]?.[part])];
+  const edits = Object.entries(draft.edits ?? {}).map(left).filter(([, parts]) => parts.length);
+  if (!edits.length) return {mode: draft.mode};
+  return {...draft, edits: Object.fromEntries(edits.map(([name, parts]) => [name, Object.fromEntries(parts)]))};
+}
+
 /** JSON for people who go on writing it: what fits into a line stands in one. */
 export function written(value, indent = '') {
   const line = oneLine(value);

@@ -5,7 +5,7 @@ import {html, nothing, svg} from './vendor/lit-html.js';
 import {repeat} from './vendor/directives/repeat.js';
 import {choosing} from './address.js';
 import {LINED_SWITCHES, NAMED_HOSTS} from './layout.js';
-import {banner, classes, sign, soft, when} from './parts.js';
+import {banner, classes, marked, soft, when} from './parts.js';
 import {STATES, parted, plural, rate, sum} from './words.js';
 
 const HOT = 0.7, NAME_LETTERS = 20;
@@ -39,7 +39,8 @@ export function fabric(state, {spines, racks}, marks, way) {
   const drawn = manner(state, cards, marks, way), {named, lined} = drawn, stale = !controller && !view.platform;
   const counts = {switch: Object.keys(switches).length, host: Object.keys(hosts).length, node: view.nodes.length};
   const sizes = Object.keys(counts).slice(view.platform ? 1 : 0).map(what => plural(counts[what], what)).join(', ');
-  const letters = Math.max(0, ...cards.flatMap(one => one.stations).map(one => one.name.length));
+  const letters = names => Math.min(NAME_LETTERS, Math.max(0, ...names.map(name => name.length)));
+  const stations = cards.flatMap(one => one.stations).map(one => one.name);
   const none = html`There is no inventory yet: <code>odysseyctl inventory apply FILE</code>.`;
   const row = these => repeat(these, one => one.key, one => card(drawn, one));
   return html`
@@ -49,7 +50,7 @@ export function fabric(state, {spines, racks}, marks, way) {
       ${when(stale && cards.length && view.faults, () => banner('No controller tells how switches and cables are.'))}
       ${!cards.length ? soft(view.platform ? 'No node runs.' : none) : html`
         <div class=${classes({fabric: true, named, lined, stale})} data-roving="fabric"
-          .style=${`--name:${Math.min(letters, NAME_LETTERS)}`}>
+          .style=${`--name:${letters(stations)};--switch:${letters(Object.keys(switches))}`}>
           <div class="spines">${row(spines)}</div><div class="racks">${row(racks)}</div>
         </div>
         ${legend(!named && !view.platform, !lined)}`}
@@ -77,13 +78,17 @@ function links({switches, way}, names) {
   const all = names.flatMap((name, from) => switches[name].ports
     .filter(port => port.attached.kind === 'switch' && names.indexOf(port.attached.name) > from)
     .map(port => ({port, name, from, to: names.indexOf(port.attached.name)})));
-  const level = ({from, to}, place) =>
-    2 * (to - from) + all.slice(0, place).filter(one => one.from === from && one.to === to).length % 3;
-  const height = 6 + 5 * Math.max(...all.map(level));
-  const arc = (one, place) => {
-    const {port, name, from, to} = one, {attached} = port, aside = 3 * level(one, place);
+  // Each gets the lowest level that is free over its whole span, the short ones first: none hides another.
+  all.sort((a, b) => (a.to - a.from) - (b.to - b.from)).forEach((one, place) => {
+    const taken = all.slice(0, place).filter(each => each.from < one.to && one.from < each.to).map(each => each.level);
+    one.level = 1;
+    while (taken.includes(one.level)) one.level++;
+  });
+  const levels = Math.max(...all.map(one => one.level)), height = 8 + 6 * levels;
+  const arc = ({port, name, from, to, level}) => {
+    const {attached} = port, aside = (level * 30) / (levels + 1);
     const on = way?.includes(`switch/${name}`) && way.includes(`switch/${attached.name}`);
-    const course = `M${from * 100 + 70 - aside} 0V${-4 - 5 * level(one, place)}H${to * 100 + 30 + aside}V0`;
+    const course = `M${from * 100 + 85 - aside} 0V${-6 - 6 * level}H${to * 100 + 15 + aside}V0`;
     const load = rate(sum([port.rxRate, port.txRate]));
     return svg`
       <path class="${cableState(port)} ${classes({on})}" d=${course}>
@@ -105,7 +110,7 @@ function aSwitch(drawn, name, {connected, maintenance, ports}) {
   const down = drawn.lined && trunks.filter(port => port.up === false).length;
   const kinds = `switch ${mark ?? ''} ${classes({unused: maintenance, dim: drawn.way?.includes(pick) === false})}`;
   return drawn.thing(pick, kinds, name, html`
-    <b>${sign(mark)} ${name}</b> <span class="soft">${word}${down ? `; ${plural(down, 'link')} down` : ''}</span>
+    <b>${marked(mark, name)}</b> <span class="soft">${word}${down ? `; ${plural(down, 'link')} down` : ''}</span>
     ${when(!drawn.lined, () => html`<i class="bars">${trunks.map(bar)}</i>`)}`);
 }
 
@@ -114,13 +119,14 @@ function station(drawn, {pick, kind, name, cables, nodes, prefix, connected, use
   const word = kind === 'border' ? border : !connected ? 'agent away' : use !== 'open' && use;
   const cable = port => {
     const place = `${port.switch}:${port.port}`, stands = cableState(port);
-    return html`<i class="cable ${stands}" title="${place} is ${stands}">${drawn.named ? place : ''}</i>`;
+    return html`<i class="cable ${stands}" title="${place} is ${stands}">${
+      when(drawn.named, () => marked(null, place))}</i>`;
   };
   const cell = node => drawn.thing(
     `node/${node.node}`, `cell ${node.state} ${drawn.dim(node) ? 'dim' : ''}`, `${node.node} ${STATES[node.state]}`,
     drawn.named ? node.node : '');
   return html`
-    <div class="station">${drawn.thing(pick, '', name, html`${sign(drawn.marks.get(pick))}${name}`)}
+    <div class="station">${drawn.thing(pick, '', name, marked(drawn.marks.get(pick), name))}
       <span class="cables">${cables.map(cable)}</span>
       <span class="cells">${repeat(nodes, node => node.node, cell)}${soft(word)}</span>
     </div>`;

@@ -12,6 +12,19 @@ export function grouped(items, keyOf) {
   return groups;
 }
 
+/** The lines that close a circle, for whoever begins to walk at the first of `boxes`. */
+function backwards(boxes, outOf) {
+  const found = new Set(), onTheWay = new Map();
+  const walk = box => {
+    if (onTheWay.has(box)) return;
+    onTheWay.set(box, true);
+    for (const line of outOf.get(box) ?? []) onTheWay.get(line.b) ? found.add(line) : walk(line.b);
+    onTheWay.set(box, false);
+  };
+  boxes.forEach(walk);
+  return found;
+}
+
 /**
  * Boxes with `column` and `row`, and the lines between them. Each platform has a band of rows, and in it boxes of its
  * own for borders: with one for all, their lines would cross every band.
@@ -26,12 +39,9 @@ export function tiers(view) {
   const lines = view.tiers.map(one => ({...one, a: end(one.from, one.to, 'from'), b: end(one.to, one.from, 'to')}));
   const into = grouped(lines, line => line.b), outOf = grouped(lines, line => line.a);
   const first = [...boxes.values()].some(box => box.side === 'from') ? 1 : 0;
-  const column = box => {
-    if (box.column !== undefined) return box.column;
-    box.column = -1; // where a circle comes back, it counts as no way
-    const before = (into.get(box) ?? []).map(line => column(line.a) + 1);
-    return (box.column = box.side === 'from' ? 0 : Math.max(first, ...before));
-  };
+  const back = backwards([...boxes.values()].sort((a, b) => into.has(a) - into.has(b)), outOf);
+  const column = box => (box.column ??= box.side === 'from' ? 0 : Math.max(
+    first, ...(into.get(box) ?? []).filter(line => !back.has(line)).map(line => column(line.a) + 1)));
   let rows = 0;
   const sorted = [...boxes.values()]
     .sort((a, b) => natural(a.band, b.band) || !!a.side - !!b.side || natural(a.id, b.id));

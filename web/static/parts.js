@@ -25,6 +25,9 @@ export const named = (at, pick) => html`<a href=${choosing(at, pick)}>${parted(p
 export const sign = severity => when(severity, () =>
   html`<span class="sign ${severity}" role="img" aria-label=${severity}>${SIGNS[severity]}</span>`);
 
+/** A name that loses its beginning where it is too long: the end tells things apart. */
+export const marked = (severity, name) => html`${sign(severity)}<span class="tail"><bdi>${name}</bdi></span>`;
+
 /** A sentence with its commands set apart; each reaches to the end of its clause. */
 export const prose = text =>
   spoken(text).split(COMMAND).map((part, place) => (part && place % 3 ? html`<code>${part}</code>` : part));

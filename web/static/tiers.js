@@ -6,7 +6,7 @@ import {repeat} from './vendor/directives/repeat.js';
 import {choosing, link} from './address.js';
 import {NEW} from './draft.js';
 import * as layout from './layout.js';
-import {classes, sign, soft} from './parts.js';
+import {classes, marked, soft} from './parts.js';
 import {parted, rate, serving, some} from './words.js';
 
 // In pixels and in hundredths of a column, as in pictures.css.
@@ -61,7 +61,7 @@ function picture({at, view, focus}, {boxes, lines, rows, columns}, marks) {
       <a class="tier ${mark} ${classes({outside: one.side, end: ends.has(one)})}" title=${title}
         href=${choosing(at, isChosen(one) ? '' : pick)} data-key=${keyOf(one)} tabindex=${one === stop ? 0 : -1}
         aria-current=${isChosen(one) || nothing} .style=${`--column:${one.column};--row:${one.row}`}>
-        <b>${sign(mark)} ${title}</b>
+        <b>${marked(mark, title)}</b>
         <span><span class="rate">${view.partial && bits !== null ? '≥ ' : ''}${rate(bits)}</span>
           <span class="soft">${nodes && serving(nodes)}</span></span>
       </a>`;

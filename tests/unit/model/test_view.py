@@ -69,11 +69,12 @@ def test_one_platform_sees_what_others_send_it_and_not_who_they_are() -> None:
     [
         ("shop", "for blog/app", False), ("shop", "blog-app-3 holds it", False), ("shop", "of platform blog", False),
         ("shop", "shop-app-1 of weblog/app", True), ("blog", "it needs shop/db", True), ("blog", "shop-db-1", False),
-        (None, "blog/app", True),
+        (None, "blog/app", True), ("shop", "blog-app-eu/x has blog-app-2-x-1", True),
     ],
 )  # fmt: skip
 def test_a_reason_that_names_another_platform_is_withheld(platform: str | None, text: str, shown: bool) -> None:
-    assert Confined(using_the_shop(), platform)({"a": [text, 1]}) == {"a": [text if shown else WITHHELD, 1]}
+    confined = Confined(using_the_shop(), platform)({"calls": [{"reason": text, "id": text}]})
+    assert confined == {"calls": [{"reason": text if shown else WITHHELD, "id": text}]}
 
 
 def test_an_event_belongs_to_the_platform_of_its_node() -> None:
