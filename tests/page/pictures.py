@@ -65,6 +65,7 @@ class Pictures(PageScenario):
             await tab.shows("#going", "2 of")
             await keep(tab, "dark", 900)
             await restart
+        await visit.shop.world.settled()
         await tab.page.emulate_media(color_scheme="light")
         await self._places(visit, tab)
         with tempfile.TemporaryDirectory() as folder:
@@ -81,7 +82,7 @@ class Pictures(PageScenario):
         await keep(tab, "events", 620)
         await tab.go("path?from=shop-lb-1&to=shop-db-1&port=5432")
         await tab.shows(".stop", "Plan this change")
-        await keep(tab, "closed", 420)
+        await keep(tab, "closed", 384)
         await tab.go("path?from=edge&to=shop/lb")
         await tab.shows("#path h3", "open")
         await keep(tab, "path")

@@ -55,6 +55,11 @@ class PageScenario(Scenario):
         """Note what is not as promised in `visit.shop`."""
 
 
+async def serving(visit: Visit, network: str) -> str:
+    """One of its nodes: on a lab that others have used, the first ones may be gone."""
+    return str((await visit.shop.world.nodes(network, "admitted"))[0]["node"])
+
+
 class SignIn(PageScenario):
     name = "page-1"
     title = "a link signs in once, and its secrets are kept nowhere"
@@ -98,7 +103,7 @@ class Live(PageScenario):
         finally:
             lab.plug_cable("h2", 0)
         await visit.within(5, "its end", expect(tab.page.locator("#faults")).not_to_contain_text("sw1:2"))
-        await tab.go("events?words=node.admitted shop-app-4")
+        await tab.go("events?words=node.admitted shop-app")
         await tab.page.locator(".events li a[href*='tx=']").first.click()
         await tab.shows(".trace li", "controller has done admit")
 
@@ -255,8 +260,9 @@ class Way(PageScenario):
 
     async def play(self, visit: Visit) -> None:
         tab, shop = await visit.open(), visit.shop
+        source, target = await serving(visit, "lb"), await serving(visit, "db")
         await tab.go("path")
-        for label, text in (("From", "shop-lb-1"), ("To", "shop-db-1"), ("Port", "5432")):
+        for label, text in (("From", source), ("To", target), ("Port", "5432")):
             await tab.page.get_by_label(label, exact=True).fill(text)
         await tab.press("Follow it")
         await tab.shows("#path h3", "closed")
@@ -264,7 +270,7 @@ class Way(PageScenario):
         await tab.press("Plan this change")
         await tab.press("Apply")
         await tab.shows("#path h3", "✓ open")
-        told = json.loads((await shop.world.ctl("path", "shop-lb-1", "shop-db-1", "--port", "5432", "-o", "json")).out)
+        told = json.loads((await shop.world.ctl("path", source, target, "--port", "5432", "-o", "json")).out)
         hops = [hop["meaning"] for leg in ("there", "back") for hop in told[leg]["hops"] if hop["kind"] == "entry"]
         colleague = await visit.open()
         await colleague.page.goto(tab.page.url)
@@ -280,7 +286,7 @@ class Keyboard(PageScenario):
     async def play(self, visit: Visit) -> None:
         tab, check = await visit.open(), visit.shop.check
         keyboard = tab.page.keyboard
-        await keyboard.type("/shop-app-1\n")
+        await keyboard.type(f"/{await serving(visit, 'app')}\n")
         await tab.shows("#chosen", "serves")
         await keyboard.type("gc")
         await tab.shows("legend", "app")
@@ -392,7 +398,7 @@ class Steering(PageScenario):
         await restart
         await tab.go("now")
         await expect(tab.page.locator("#going progress")).to_have_count(0)
-        node = (await world.nodes("app", "admitted"))[0]["node"]
+        node = await serving(visit, "app")
         await tab.go(f"now?pick=node/{node}")
         await apply(f"Remove {node} …", node)
         await tab.go("now")
