@@ -5,10 +5,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
+import math
 import os
 import socket
 import ssl
 import stat
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -25,8 +28,9 @@ from web.routes import HEADERS
 
 STOP_SECONDS = 3
 """For requests that are in work when the daemon is to stop."""
-PAUSE_SECONDS = 0.2
+PAUSE_SECONDS, WARN_SECONDS = 0.2, 60.0
 _INHERITED = 3  # SD_LISTEN_FDS_START
+_log = logging.getLogger(__name__)
 
 
 def shown(config: Config) -> TlsFiles:
@@ -78,6 +82,7 @@ class Server:
         )  # fmt: skip
         self._uvicorn = _Uvicorn(options)
         self._open: dict[asyncio.Task[None], str] = {}  # with the address of each, from before its handshake
+        self._warned = -math.inf
 
     @property
     def connections(self) -> int:
@@ -99,16 +104,24 @@ class Server:
             await asyncio.sleep(0)  # a crowd at the door keeps nobody inside waiting
             try:
                 opened, (address, *_) = await asyncio.get_running_loop().sock_accept(listener)
-            except OSError:  # it has left already, or there is no descriptor now
+            except OSError as error:
+                self._warn(f"cannot accept a connection: {error}")
                 await asyncio.sleep(PAUSE_SECONDS)
                 continue
-            own = list(self._open.values()).count(address)
-            if len(self._open) >= self._config.connections or own >= self._config.connections_per_address:
+            full = len(self._open) >= self._config.connections
+            if full or list(self._open.values()).count(address) >= self._config.connections_per_address:
+                self._warn(f"{address} is turned away: [web] connections{'' if full else '_per_address'} is reached")
                 opened.close()
                 continue
             task = asyncio.create_task(self._talk(opened))
             self._open[task] = address
             task.add_done_callback(self._open.pop)
+
+    def _warn(self, text: str) -> None:
+        """Not of each: strangers would fill the log."""
+        if time.monotonic() - self._warned >= WARN_SECONDS:
+            self._warned = time.monotonic()
+            _log.warning("%s", text)
 
     async def _talk(self, opened: socket.socket) -> None:
         """From the handshake to the end of a connection."""

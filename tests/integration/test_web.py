@@ -321,7 +321,7 @@ async def test_people_are_told_of_their_own_calls_and_ending_all_sessions_voids_
     assert (await site.http("POST", "/session", {"code": code}))[0] == 403
 
 
-async def test_connections_are_bounded_in_number_and_time() -> None:
+async def test_connections_are_bounded_in_number_and_time(caplog: pytest.LogCaptureFixture) -> None:
     async with running(connections_per_address=2, request_seconds=2.0) as site:
         opened = [await asyncio.open_connection(*site.config.listen, ssl=site.tls()) for _ in range(2)]
         opened[0][1].write(b"GET / HTT")
@@ -334,6 +334,7 @@ async def test_connections_are_bounded_in_number_and_time() -> None:
         with pytest.raises(OSError):
             await site.http("GET", "/")
         writer.close()
+    assert "127.0.0.1 is turned away: [web] connections_per_address" in caplog.text
 
 
 async def test_a_new_certificate_is_shown_without_a_restart(site: Site) -> None:

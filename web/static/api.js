@@ -4,7 +4,7 @@
 const VIEW_MS = 8000, CALL_MS = 70_000, TURN_MS = 3500;
 
 /** A refusal with `status`, `code` and `faults`; status 0 if no answer came. */
-export class Failure extends Error {
+class Failure extends Error {
   constructor(status, {code, message, faults = []}) {
     super(message);
     Object.assign(this, {status, code, faults});

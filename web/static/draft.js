@@ -47,7 +47,7 @@ function editedNetwork(network, now, {image, thresholds, ...numbers}) {
 }
 
 /** `more` laid over `value`; lists grow. */
-export function merged(value, more) {
+function merged(value, more) {
   if (Array.isArray(value) && Array.isArray(more)) {
     return [...value, ...more.filter(one => !value.some(had => JSON.stringify(had) === JSON.stringify(one)))];
   }
