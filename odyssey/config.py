@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Any
 
+from odyssey.security.login.settings import LoginSettings
 from rdmp.endpoints import Endpoint
 from rdmp.settings import KnownAddress, Rule, Settings
 
@@ -109,6 +110,7 @@ class Config(Settings):
     store: StoreSettings = field(default_factory=StoreSettings)
     limits: OrchestratorLimits = field(default_factory=OrchestratorLimits)
     audit: AuditSettings = field(default_factory=AuditSettings)
+    login: LoginSettings = field(default_factory=LoginSettings)
     roles: Mapping[str, Any] = field(default_factory=dict)
     """Read by `odyssey.api.roles`; empty means its defaults."""
 

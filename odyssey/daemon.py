@@ -19,7 +19,7 @@ from odyssey.api.export import Export
 from odyssey.config import Config
 from odyssey.holder import holder
 from odyssey.importing import import_file
-from odyssey.leader import Leader, roles_of
+from odyssey.leader import Leader, realms_of, roles_of
 from odyssey.process import Process, spawn
 from odyssey.security.ca import CaError, CertificateAuthority
 from odyssey.security.revocation import Revocations
@@ -61,6 +61,24 @@ async def _examine(config: Config) -> list[Finding]:
     """What only odysseyd needs; no token and no database is asked. Raises ConfigError."""
     roles_of(config)
     make_store(config)
+    return [*_of_ca(config), *await _of_directories(config)]
+
+
+async def _of_directories(config: Config) -> list[Finding]:
+    """Warnings at most: odysseyd has to run without them."""
+    realms = realms_of(config)
+    await realms.check()
+    found = [Finding("warning", "directory", one.text, one.remedy) for one in realms.alarms()]
+    for realm in realms.all.values():
+        if realm.ldap and not realm.ldap.faults:
+            found.append(Finding("ok", "directory", f"every server of [{realm.ldap.table}] shows people and groups"))
+        if realm.radius and not realm.asks_again:
+            text = f"who signs in by [{realm.radius.table}] keeps the groups until the session ends, also after leaving"
+            found.append(Finding("warning", "directory", text, 'docs/people.md, "RADIUS", has two ways to ask again'))
+    return found
+
+
+def _of_ca(config: Config) -> list[Finding]:
     if config.ca_dir is None:
         remedy = "copy the CA here, and name it as ca_dir"
         return [Finding("warning", "CA", "it has no CA: while it leads, nobody can join or renew", remedy)]
@@ -136,6 +154,7 @@ def _process(config: Config) -> Iterator[Process]:
         if proven.cluster != config.cluster:
             what = f"found {config.cluster!r}; the certificate in pki_dir is of {proven}"
             raise ConfigError(f"[odysseyd] cluster: {what}")
+    realms_of(config)  # a standby must not find this out when it takes over
     store = make_store(config)
     with only_one(config.state_dir, "odysseyd"):
         config.socket.parent.mkdir(parents=True, exist_ok=True)

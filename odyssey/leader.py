@@ -25,6 +25,7 @@ from odyssey.api.images import Images as ImageQueries
 from odyssey.api.inside import Inside
 from odyssey.api.names import Names
 from odyssey.api.orchestrators import Orchestrators
+from odyssey.api.people import People
 from odyssey.api.queries import Queries
 from odyssey.api.renewals import Renewals
 from odyssey.api.roles import AccessRole, roles_from_documents
@@ -55,6 +56,9 @@ from odyssey.orchestrator.scaler import Scaler
 from odyssey.orchestrator.steps import StepRunner
 from odyssey.process import Process, Work, spawn
 from odyssey.security.enrol import EnrolServer, enrol_context
+from odyssey.security.login.realm import Realms
+from odyssey.security.login.refresh import Refresher
+from odyssey.security.login.signin import SignIn
 from odyssey.security.renewal import Issuer
 from odyssey.security.sessions import Sessions
 from odyssey.security.tokens import JoinTokens
@@ -95,6 +99,7 @@ class Leader:
         self.calls = CallBook(store)
         self.revocations = process.revocations
         self.sessions = Sessions(store)
+        self.realms = realms_of(config)
         self.audit = Audit(config, store, process.witness)
         self.issuer = Issuer(config, store, self.revocations)
 
@@ -200,8 +205,12 @@ class Leader:
             self.api, self.hub, self.sessions, self.revocations, self.audit.recorder, self.config.limits,
             lambda: self.issuer.trust.urgent,
         )  # fmt: skip
+        people = People(self.roles, self.sessions, self.realms, self.api.services)
+        self.hub.gate.checks.append(people.check)  # before the one of sessions, which gives the groups of now
+        self.alarms.sources += [people.alarms, self.realms.alarms]
+        self.works.append(Refresher(self.realms, self.sessions, self.hub, self.config.login.refresh).run)
         access = Access(self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store), web.void)
-        self.parts += [access, web]
+        self.parts += [access, web, people]
         self.works += [access.notices.run, lambda: self.sessions.sweep(self.hub.identity.subject)]
 
     def _wire_audit(self) -> None:
@@ -253,7 +262,12 @@ class Leader:
         if self.tokens and config.enrol_listen:
             context = Reloading(pki_files(config.pki_dir), lambda files: enrol_context(files.cert, files.key))
             report = functools.partial(hub.publish, "peer.joined")
-            enrolment = EnrolServer(self.issuer, self.tokens, context, report=report, renew=self.renewals.late)
+            sign_in = SignIn(
+                config, self.realms, self.issuer, self.revocations, self.sessions, self.audit.recorder, self.halt
+            )
+            enrolment = EnrolServer(
+                self.issuer, self.tokens, context, report=report, renew=self.renewals.late, login=sign_in.answer
+            )
             enrolment.check = self.halt.check_store
             enrolment.refused = functools.partial(self.audit.recorder.refused, STRANGER)
             await enrolment.serve(*config.enrol_listen)
@@ -266,3 +280,12 @@ def roles_of(config: Config) -> tuple[AccessRole, ...]:
         return roles_from_documents(config.roles)
     except ValueError as error:
         raise ConfigError(str(error)) from error
+
+
+def realms_of(config: Config) -> Realms:
+    """Who vouches for people. Raises ConfigError."""
+    realms = Realms(config.login)
+    missing = [one for one in ("ca_dir", "enrol_listen", "tls_listen") if not getattr(config, one)]
+    if realms.all and missing:
+        raise ConfigError(f"[login] nobody could sign in: that needs [odysseyd] {', '.join(missing)}")
+    return realms

@@ -11,10 +11,10 @@ from __future__ import annotations
 import asyncio
 import re
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from rdmp import keys
 from rdmp.endpoints import Endpoint, several
@@ -30,13 +30,32 @@ SYSTEM_FOLDER = Path("/etc/odyssey/pki")
 MAX_MESSAGE_BYTES = 64 * 1024
 CONNECT_TIMEOUT = 10.0  # seconds for TCP and TLS
 ANSWER_TIMEOUT = 20.0  # seconds for one answer
+SIGN_IN_SECONDS = 60.0
+"""For one step of signing in: a RADIUS server may wait until the person has tapped a telephone."""
 
+T = TypeVar("T")
 _Json = Mapping[str, Any]
 _TOKEN = re.compile(r"ODY1-([0-9a-f]{64})-[A-Z2-7]{32}")
 
 
 class EnrolmentError(Exception):
     """The newcomer did not get a certificate; the text says why and what to do."""
+
+
+class Unanswered(EnrolmentError):
+    """No orchestrator is there, or it went before it had answered."""
+
+
+class Untrusted(EnrolmentError):
+    """Whoever is there is not of the CA that is known."""
+
+
+class Refused(EnrolmentError):
+    """The orchestrator has answered with an error; ``told`` is its own text."""
+
+    def __init__(self, text: str, told: str) -> None:
+        super().__init__(text)
+        self.told = told
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +93,7 @@ def default_folder(role: str) -> Path:
     match role:
         case "agent":
             return SYSTEM_FOLDER
-        case "operator" | "publisher":
+        case "operator" | "publisher" | "user":
             return Path.home() / ".config/odyssey" / role
     return SYSTEM_FOLDER / role
 
@@ -90,11 +109,11 @@ async def enrol(endpoint: Endpoint | Sequence[Endpoint], token: str, role: str, 
     The key is made here and never leaves. What stood in `folder` is replaced only once everything is there. Raises
     EnrolmentError, OSError.
     """
-    _check_folder(folder, role)
+    check_folder(folder, role)
     match = _TOKEN.fullmatch(token.strip())
     if match is None:
         raise EnrolmentError("this is no join token; one looks like ODY1-<64 hex digits>-<32 letters and digits>")
-    endpoint, ca = await _leader(several(endpoint), match[1])
+    endpoint, ca = await leader(several(endpoint), match[1])
     key = keys.new_key()
     params = {"token": token.strip(), "role": role, "name": name, "csr": keys.request(key)}
     answer = await ask_trusted(endpoint, ca, "enrol.sign", params)
@@ -113,7 +132,7 @@ async def ask_trusted(endpoint: Endpoint, bundle: str, method: str, params: _Jso
     return await _ask(endpoint, _trusting(bundle), method, params)
 
 
-def _check_folder(folder: Path, role: str) -> None:
+def check_folder(folder: Path, role: str) -> None:
     """See that nobody else's identity is replaced: a host whose agent lost its own would not come back."""
     try:
         stands = pki_files(folder).identity()
@@ -123,25 +142,37 @@ def _check_folder(folder: Path, role: str) -> None:
         raise EnrolmentError(f"{folder} holds the certificate of {stands}; write that of a {role} elsewhere (--pki)")
 
 
-async def _leader(endpoints: Sequence[Endpoint], fingerprint: str) -> tuple[Endpoint, str]:
-    """Return the orchestrator whose enrolment port is open, and its CA."""
+async def leader(endpoints: Sequence[Endpoint], fingerprint: str | None, of: str = "the token") -> tuple[Endpoint, str]:
+    """Return the orchestrator whose enrolment port is open, and its CA. Raises EnrolmentError.
+
+    ``of`` tells where the ``fingerprint`` is from. Without one it is whichever CA is shown: a person has to judge it.
+    """
 
     async def ask(endpoint: Endpoint) -> tuple[Endpoint, str]:
         if endpoint.kind != "tls":
             raise EnrolmentError(f"{endpoint}: the enrolment port speaks TLS; write tls:host:port")
+        return endpoint, await _pinned_ca(endpoint, fingerprint, of)
+
+    return await first(endpoints, ask)
+
+
+async def first(endpoints: Sequence[Endpoint], ask: Callable[[Endpoint], Awaitable[T]]) -> T:
+    """Return the first result of ``ask``. Raises the EnrolmentError of one that answered, else Unanswered."""
+
+    async def dial(endpoint: Endpoint) -> T:
         try:
-            return endpoint, await _pinned_ca(endpoint, fingerprint)
-        except EnrolmentError as error:
+            return await ask(endpoint)
+        except Unanswered as error:
             raise PeerAbsent("peer_absent", str(error)) from error
 
     try:
-        return await find(endpoints, ask)
+        return await find(endpoints, dial)
     except PeerAbsent as error:
-        raise EnrolmentError(error.message) from error
+        raise Unanswered(error.message) from error
 
 
-async def _pinned_ca(endpoint: Endpoint, fingerprint: str) -> str:
-    """Ask for the CA's certificate and compare it with the token."""
+async def _pinned_ca(endpoint: Endpoint, fingerprint: str | None, of: str) -> str:
+    """Ask for the CA's certificate and compare it with the fingerprint."""
     anybody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     anybody.minimum_version = ssl.TLSVersion.TLSv1_3
     anybody.check_hostname = False
@@ -152,9 +183,10 @@ async def _pinned_ca(endpoint: Endpoint, fingerprint: str) -> str:
         shown = keys.authorities(ca)
     except ValueError as error:
         raise EnrolmentError(f"{endpoint}: what it calls its CA is no certificate: {error}") from error
+    fingerprint = fingerprint or next(iter(shown))
     if fingerprint not in shown:
         raise EnrolmentError(
-            f"{endpoint} shows another CA than the one in the token: the token is of another cluster or older than a"
+            f"{endpoint} shows another CA than the one in {of}: {of} is of another cluster or older than a"
             " rotation of the CA, or somebody stands between here and the orchestrator; nothing was sent"
         )
     return keys.pem(shown[fingerprint])  # and no other that came with it
@@ -175,26 +207,29 @@ async def _ask(
     endpoint: Endpoint, context: ssl.SSLContext, method: str, params: Mapping[str, Any]
 ) -> Mapping[str, Any]:
     """Make one call on a connection of its own and return its result."""
+    patience = ANSWER_TIMEOUT + (SIGN_IN_SECONDS if method == "login.finish" else 0)
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT):
             reader, writer = await asyncio.open_connection(
                 endpoint.host, endpoint.port, ssl=context, server_hostname="", limit=MAX_MESSAGE_BYTES
             )
     except TimeoutError as error:
-        raise EnrolmentError(f"{endpoint} did not answer within {CONNECT_TIMEOUT:g} s") from error
-    except (OSError, ssl.SSLError) as error:
-        raise EnrolmentError(f"cannot connect to {endpoint}: {error}") from error
+        raise Unanswered(f"{endpoint} did not answer within {CONNECT_TIMEOUT:g} s") from error
+    except ssl.SSLCertVerificationError as error:
+        raise Untrusted(f"{endpoint} is of no CA that is known here ({error.verify_message})") from error
+    except (OSError, UnicodeError) as error:
+        raise Unanswered(f"cannot connect to {endpoint}: {str(error) or 'it hung up'}") from error
     try:
         if context.verify_mode is ssl.CERT_REQUIRED:
             _check_server(endpoint, writer)
         writer.write(encode({"type": "call", "id": "1", "method": method, "params": dict(params)}, MAX_MESSAGE_BYTES))
-        async with asyncio.timeout(ANSWER_TIMEOUT):
+        async with asyncio.timeout(patience):
             await writer.drain()
             return _result(endpoint, method, await _read(reader))
     except TimeoutError as error:
-        raise EnrolmentError(f"{endpoint} did not answer {method} within {ANSWER_TIMEOUT:g} s") from error
+        raise Unanswered(f"{endpoint} did not answer {method} within {patience:g} s") from error
     except (OSError, ssl.SSLError, FrameError) as error:
-        raise EnrolmentError(f"{endpoint}: {method} failed: {error}") from error
+        raise Unanswered(f"{endpoint}: {method} failed: {error}") from error
     finally:
         writer.close()
 
@@ -222,7 +257,8 @@ def _result(endpoint: Endpoint, method: str, message: Mapping[str, Any]) -> Mapp
         return result
     error = message.get("error")
     told = error.get("message") if isinstance(error, dict) else message.get("message")
-    raise EnrolmentError(f"{endpoint} refused {method}: {told or 'it gave no reason'}")
+    told = str(told or "it gave no reason")
+    raise Refused(f"{endpoint} refused {method}: {told}", told)
 
 
 def _field(answer: Mapping[str, Any], name: str) -> str:

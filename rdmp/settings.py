@@ -130,7 +130,7 @@ def _settings(document: Mapping[str, Mapping[str, Any]], kind: type[S]) -> S:
 def _table(name: str, values: Mapping[str, Any], kind: Any, made: dict[str, Any]) -> Any:
     """Make a dataclass of a table, and of the fields that are ``made`` already."""
     hints = typing.get_type_hints(kind, include_extras=True)
-    rules = {item.name: _rule(hints[item.name]) for item in fields(kind) if item.name not in made}
+    rules = {one.name: _rule(hints[one.name], f"{name}.{one.name}") for one in fields(kind) if one.name not in made}
     for key, value in values.items():
         if key not in rules:
             raise ConfigError(f"[{name}] unknown key {key}; known are {', '.join(rules)}")
@@ -148,7 +148,15 @@ def _table(name: str, values: Mapping[str, Any], kind: Any, made: dict[str, Any]
     return kind(**made)
 
 
-def _rule(hint: Any) -> Rule:
+def _rule(hint: Any, table: str) -> Rule:
+    """Return the rule of a field; ``table`` is what it is called if it is a table in a table, or several by name."""
     if type(None) in (options := typing.get_args(hint)):
         hint = options[0]  # a setting that may be left out
+    if is_dataclass(hint):
+        return Rule(f"one table, [{table}]", (dict,), lambda _: True, lambda values: _table(table, values, hint, {}))
+    if typing.get_origin(hint) is Mapping:
+        return Rule(
+            f"tables, [{table}.NAME]", (dict,), lambda tables: all(type(one) is dict for one in tables.values()),
+            lambda tables: {key: _table(f"{table}.{key}", one, options[1], {}) for key, one in tables.items()},
+        )  # fmt: skip
     return typing.cast(Rule, hint.__metadata__[0]) if hasattr(hint, "__metadata__") else _RULES[hint]

@@ -25,6 +25,8 @@ if TYPE_CHECKING:  # odysseyctl needs names of this module for each command, and
 DAY = 86400.0
 WARN_DAYS = (3, 14, 30)
 """So many days before a certificate ends it is told, each time more urgently."""
+LAST_MINUTES = 15
+"""The same for a person who has signed in: that certificate lasts for hours."""
 OVERDUE = 0.8
 """Of its life: a daemon has renewed its certificate by then, so nothing is told before."""
 _UNKNOWN_CA = (7, 19, 20)  # X509_V_ERR_: CERT_SIGNATURE_FAILURE, SELF_SIGNED_CERT_IN_CHAIN, UNABLE_TO_GET_ISSUER...
@@ -140,7 +142,9 @@ class Certificate:
 
     def warning(self, now: float) -> str | None:
         """Return what to say when it ends soon or is not good, and what to do; None while there is time."""
-        if not self.days_left(now):
+        if self.identity.role == "user" and self.ends - LAST_MINUTES * 60 < now < self.ends:
+            return f"this session ends in {math.ceil((self.ends - now) / 60)} min; {self.renewal}"
+        if self.identity.role == "user" or not self.days_left(now):
             return self.fault(now)
         days = math.ceil((self.ends - now) / DAY)
         left = "within a day" if days == 1 else f"in {days} days"
@@ -185,7 +189,7 @@ def how_to_get(role: str, name: str = "NAME", folder: str = "DIR") -> str:
     if role == "ca":
         return "`odysseyctl ca init` makes a new one, and `odysseyctl ca rotate --next DIR` changes over to it"
     if role == "user":
-        return "sign in again"
+        return f"sign in again: odysseyctl login {name}"
     if role in JOINING_ROLES:
         option = "" if role == "agent" else f" --role {role}"
         return f"`odysseyctl host join {name}{option}` prints the command that fetches one"

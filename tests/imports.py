@@ -47,6 +47,8 @@ CONFINED: Mapping[str, tuple[str, ...]] = {
     "dns": ("names.client",),
     "microesb": ("odyssey.services",),
     "jsocket": ("rdmp.blocking",),
+    "sansldap": ("odyssey.security.login.ldap",),
+    "pyrad": ("odyssey.security.login.radius",),
     "starlette": ("web",),
     "uvicorn": ("web.server",),
 }

@@ -121,7 +121,20 @@ class Access:
         if not found or (len(found) > 1 and "/" not in name):
             hint = similar(name, {one.subject for one in current}) or "; odysseyctl session ls"
             raise RpcError("refused", f"nothing was ended: {name} names {plural(len(found), 'session')}{hint}")
-        ended = await self._sessions.end(lambda one: one in found, asked.peer.subject)
+        ids = {one.id for one in found}
+        ended = await self._sessions.end(lambda one: one.id in ids, asked.peer.subject)
         if found[0].subject != asked.peer.subject:  # as in `revoke`
             self._hub.review()
+        return {"sessions": [one.to_json() for one in ended]}
+
+    @answers("login.end", "itself", effect="writes")
+    async def sign_out(self, asked: Asked) -> Answer:
+        """End the caller's own session with those of its browsers, or `all` that the person has."""
+        peer = asked.peer
+        if peer.role != "user" or peer.certificate is None:
+            raise RpcError("forbidden", f"{peer.subject} has not signed in by `odysseyctl login`")
+        serial, every = peer.certificate.serial, asked.params.get("all", False)
+        ended = await self._sessions.end(
+            lambda one: one.subject == peer.subject and (every or one.id == serial), peer.subject
+        )
         return {"sessions": [one.to_json() for one in ended]}

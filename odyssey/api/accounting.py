@@ -22,7 +22,7 @@ QUESTIONS = (
 OWN_RECORDS = frozenset({
     "service.call", "secret.set", "token.create", "tx.resolve", "audit.sign", "audit.archive", "ca.revoke", "ca.rotate",
     "certificate.renew", "session.create", "session.open", "session.close", "session.end", "store.doubt",
-    "store.settle",
+    "store.settle", "login.end",
 })  # fmt: skip
 """They put their record into the commit that does the deed; of a link that is its sign-in."""
 _ON = ("platform", "network", "node", "switch", "host", "role", "name", "subject", "id")
@@ -55,10 +55,11 @@ async def carry_out(
     recorder: Recorder, subject: str, rpc: Rpc, params: Params, work: Callable[[], Awaitable[Answer]]
 ) -> Answer:
     """The answer of `work`, between the records of its beginning and its end."""
-    if not is_recorded(rpc, params):
+    reads_logs = rpc.name == "logs" and subject.startswith("user/")  # they may hold anything that a node knows
+    if not (reads_logs or is_recorded(rpc, params)):
         return await work()
     text = shlex.join([*(f"{key}={params[key]}" for key in _TOLD if key in params), *params.get("command", ())])
-    wait = rpc.name != "store.export"  # it is needed most when the store takes nothing
+    wait = rpc.name not in ("store.export", "logs")  # they are needed most when the store takes nothing
     async with recorder.deed(subject, *named(rpc.name, params), text, wait=wait) as said:
         answer = await work()
         said += [f"{key}={encode(answer[key])}" for key in ("code", "images", "removed") if key in answer]

@@ -11,7 +11,7 @@ from typing import Any
 
 from odyssey.api.accounting import carry_out, is_question, named
 from odyssey.api.inside import Inside
-from odyssey.api.method import Answer, Asked, Method, Params, Progress, Rpc, answers, methods_of
+from odyssey.api.method import Answer, Asked, Method, Params, Progress, Rpc, Scope, answers, methods_of
 from odyssey.api.publishing import misuse
 from odyssey.api.roles import AccessRole, Forbidden, Permission, Visitor, authorise, from_the_page, permits
 from odyssey.api.scaling_events import PREFIX, ScalingEvents, check_topic
@@ -129,16 +129,27 @@ class Api(RpcHandler):
         for methods in (more, *map(methods_of, parts)):
             self._methods |= {rpc.name: (rpc, method) for rpc, method in methods.items()}
 
+    def services(self) -> dict[str, Scope]:
+        """The methods that a role has to allow, with their scopes."""
+        return {name: rpc.scope for name, (rpc, _) in self._methods.items() if rpc.scope != "itself"}
+
     def may_publish(self, peer: Caller, topic: str, data: Mapping[str, Any]) -> bool:
         check_topic(topic)
         self._halt.check_store()
         if topic.startswith(PREFIX):
-            self._scaling.check(peer, topic, data)
-            return True
-        if reason := misuse(peer, topic, data, lambda node: self._node(node).get("host")):
+            try:
+                self._scaling.check(peer, topic, data)
+            except Forbidden as error:
+                self._recorder.refused(peer.subject, peer.address, f"publish:{topic}", error)
+                raise
+        elif reason := misuse(peer, topic, data, lambda node: self._node(node).get("host")):
             _log.warning("an event was refused: %s", reason)
             raise RpcError("forbidden", reason)
-        return allowed(peer, Permission(f"publish:{topic}"), self._roles)
+        elif not allowed(peer, Permission(f"publish:{topic}"), self._roles):
+            return False
+        if peer.role == "user":  # programs publish too often for a log that is never trimmed
+            self._recorder.done(peer.subject, peer.address, peer.groups, f"publish:{topic}")
+        return True
 
     def may_subscribe(self, peer: Caller, topics: tuple[str, ...]) -> bool:
         return all(allowed(peer, Permission(f"subscribe:{topic}"), self._roles) for topic in topics)

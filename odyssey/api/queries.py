@@ -14,6 +14,7 @@ from odyssey.api.method import Answer, Asked, Params, answers
 from odyssey.api.roles import AccessRole, Permission, authorise
 from odyssey.model.naming import wanted_document
 from odyssey.model.platform import RESOURCES
+from odyssey.model.quota import charged, quota_of
 from odyssey.model.state import WEIGHT
 from odyssey.orchestrator.calls import CallBook
 from odyssey.orchestrator.questions import Questions
@@ -220,6 +221,18 @@ class Queries:
                 for document in self._view.values("platform/")
             ]
         }  # fmt: skip
+
+    @answers("quota.list", "platform")
+    async def quotas(self, asked: Asked) -> Answer:
+        """The `quota` of each platform, and what it is `charged`; of one that is asked for, also before it exists."""
+        state = self._view.state()
+        names = [asked.params["platform"]] if "platform" in asked.params else sorted(state.platforms)
+        return {
+            "quotas": [
+                {"platform": name, "quota": quota_of(state, name), "charged": charged(state, name).to_json()}
+                for name in names
+            ]
+        }
 
     @answers("platform.show", "platform")
     async def platform(self, asked: Asked) -> Answer:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import fnmatch
+import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
@@ -60,10 +61,14 @@ class Allowance:
     platforms: tuple[str, ...] = ("*",)
     networks: tuple[str, ...] = ("*",)
 
+    def has(self, service: str) -> bool:
+        """Whether it allows a service anywhere."""
+        return _matches(self.services, service) or (READING_WORD in self.services and _matches(READING, service))
+
     def covers(self, permission: Permission) -> bool:
         """Whether the permission is among what this allows."""
         return (
-            _matches(self.services, permission.service)
+            self.has(permission.service)
             and _matches(self.platforms, permission.platform)
             and _matches(self.networks, permission.network)
         )
@@ -77,15 +82,18 @@ class AccessRole:
     subjects: tuple[str, ...]
     allow: tuple[Allowance, ...] = field(default=())
 
-    def held_by(self, subject: Subject) -> bool:
-        """Whether `subject` has this role, itself or by one of its groups."""
+    def held_by(self, subject: Subject) -> str:
+        """As whom `subject` has this role, itself or one of its groups; empty if it has not."""
         groups = subject.groups if isinstance(subject, Caller) else ()
-        return self._names(subject.role, subject.name) or any(self._names(_GROUP, group) for group in groups)
+        names = ((subject.role, subject.name), *((_GROUP, group) for group in groups))
+        return next((f"{kind}/{name}" for kind, name in names if self._names(kind, name)), "")
 
     def _names(self, kind: str, name: str) -> bool:
-        # Names of people and groups are chosen by a directory: `*/alice` or `*/*` must not let those in.
-        start = f"{kind}/" if kind in ("user", _GROUP) else ""
-        return _matches((one for one in self.subjects if one.startswith(start)), f"{kind}/{name}")
+        if kind not in ("user", _GROUP):
+            return _matches(self.subjects, f"{kind}/{name}")
+        # These names are chosen by a directory: `*/*` must not let them in, nor `group/dev-*` those of another realm.
+        own = (one for one in self.subjects if one.startswith(f"{kind}/") and ("@" in one) == ("@" in name))
+        return _matches((one.lower() if kind == "user" else one for one in own), f"{kind}/{name}")
 
     @classmethod
     def from_document(cls, name: str, document: Mapping[str, Any]) -> AccessRole:
@@ -118,6 +126,9 @@ class Forbidden(RpcError):
             + (f", platform {permission.platform!r}" if permission.platform else "")
             + (f", network {permission.network!r}" if permission.network else "")
         )
+        if subject.role == "user" and not _barred(subject, permission):
+            words = permission.service, "/".join(filter(None, (permission.platform, permission.network)))
+            why += f"; why not: odysseyctl role explain me {shlex.join(filter(None, words))}"
         super().__init__("forbidden", f"{subject.role}/{subject.name} has no permission for {permission}: {why}")
         self.permission = permission
 
@@ -131,7 +142,7 @@ READING = (
     "subscribe:*",
 )  # fmt: skip
 """What only looks: `@reading` in the services of a role document stands for it. A probe of a switch is not among it."""
-_READING_WORD = "@reading"
+READING_WORD = "@reading"
 
 DEFAULT_ROLES: tuple[AccessRole, ...] = (
     AccessRole("operator", ("operator/*",), (Allowance(("*",)),)),
@@ -142,6 +153,8 @@ DEFAULT_ROLES: tuple[AccessRole, ...] = (
     ),
 )  # fmt: skip
 """What holds without any role document. A participant votes and tells what it sees; it asks for no change."""
+ROOT = AccessRole("root", ("operator/local:root",), (Allowance(("*",)),))
+"""Root at the Unix socket, whatever is configured: no directory and no mistake in `[roles]` locks everybody out."""
 
 
 def authorise(subject: Subject, permission: Permission, roles: Iterable[AccessRole] = DEFAULT_ROLES) -> None:
@@ -181,16 +194,15 @@ def roles_from_documents(documents: Mapping[str, Mapping[str, Any]]) -> tuple[Ac
     own = {name: AccessRole.from_document(name, document) for name, document in sorted(documents.items())}
     if _matches((subject.partition("/")[0] for role in own.values() for subject in role.subjects), "publisher"):
         del defaults["publisher"]
-    return tuple((defaults | own).values())
+    return (ROOT, *(defaults | own).values())
 
 
 def _allowance(role: str, entry: Mapping[str, Any]) -> Allowance:
     unknown = sorted(set(entry) - {"services", "platforms", "networks"})
     if unknown:
         raise ValueError(f"role {role}: unknown field {unknown[0]!r}; allowed are services, platforms, networks")
-    services = _patterns(role, "services", entry.get("services"))
     return Allowance(
-        tuple(each for one in services for each in (READING if one == _READING_WORD else (one,))),
+        _patterns(role, "services", entry.get("services")),
         _patterns(role, "platforms", entry.get("platforms", ["*"])),
         _patterns(role, "networks", entry.get("networks", ["*"])),
     )

@@ -107,8 +107,9 @@ class WebSessions:
         secret = secrets.token_urlsafe(SECRET_BYTES)
         until = min(now + self._limits.web_session_life, asker.certificate.ends if asker.certificate else float("inf"))
         session = Session(
-            _digest(secret), WEB, asker.subject, "link", address, link.made, until, asker.groups, link.read_only
-        )
+            _digest(secret), WEB, asker.subject, "link", address, link.made, until, asker.groups, link.read_only,
+            parent=asker.certificate.serial if asker.certificate and asker.role == "user" else "",
+        )  # fmt: skip
         try:
             await self._sessions.begin(session)
         except StoreError as error:

@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import time
 import uuid
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 
 from odyssey.orchestrator.halt import Halt
@@ -74,6 +75,8 @@ class Recorder:
         # Apart, because addresses cost nothing: strangers must not use up the room of those who have a name.
         self._named = _Quota(sources=1000, different=20)
         self._strangers = _Quota(sources=16, different=3)
+        self._sign_ins = _Quota(sources=32, different=100)
+        self._numbers = itertools.count()
 
     def refused(self, subject: str, address: str, service: str, error: RpcError, on: str = "") -> None:
         """Record an error, without waiting. Its faults are left out: they quote values, which may be secret."""
@@ -83,6 +86,17 @@ class Recorder:
         quota, source = (self._strangers, rate_key(host)) if subject == STRANGER else (self._named, subject)
         if quota.admits(source, f"{service[:NAME_BYTES]} ({error.code})", on[:NAME_BYTES]):
             self._add(account(subject, service, result=_result(error), on=on, text=_told(error), address=address))
+
+    def sign_in(self, name: str, address: str, result: Result, text: str) -> None:
+        """Record a sign-in that gave no session, without waiting. Each has a record of its own, a repeat too."""
+        if self._sign_ins.admits(rate_key(address), f"user/{name[:64]} ({result})", str(next(self._numbers))):
+            self._add(account(STRANGER, "session.begin", result=result, on=f"user/{name}", text=text, address=address))
+
+    def done(self, subject: str, address: str, groups: Sequence[str], service: str) -> None:
+        """Record something that is over at once, without waiting. Raises RpcError while too much waits."""
+        if len(self._waiting) > _MOST_WAITING:
+            raise RpcError("refused", "nothing was done, because it cannot be recorded now")
+        self._add(account(subject, service, address=address, groups=groups))
 
     @contextlib.asynccontextmanager
     async def deed(self, subject: str, service: str, on: str, text: str, *, wait: bool) -> AsyncIterator[list[str]]:
@@ -139,7 +153,7 @@ class Recorder:
         """End the window, with one record for each source whose refusals were counted."""
         for subject, text in self._named.close().items():
             self._add(account(subject, "audit.refusals", result="refused", text=text))
-        for address, text in self._strangers.close().items():
+        for address, text in (*self._strangers.close().items(), *self._sign_ins.close().items()):
             self._add(account(STRANGER, "audit.refusals", result="refused", text=text, address=address))
 
     async def flush(self) -> None:

@@ -69,6 +69,7 @@ _KINDS: Mapping[str, Callable[[Ask], Iterable[str]]] = {
     "image": lambda ask: (name for one in ask("image.list", {})["images"] for name in one["references"]),
     "subject": lambda ask: (f"agent/{host}" for host in _KINDS["host"](ask)),
     "session": lambda ask: (one[key] for one in ask("session.list", {})["sessions"] for key in ("id", "subject")),
+    "service": lambda ask: (one["service"] for one in ask("role.list", {})["services"]),
     "name": lambda ask: (".".join(key.split("/")[::-1]) for kind in ("network", "node") for key in _KINDS[kind](ask)),
     "secret": lambda ask: (one["secret"] for one in ask("secret.list", {})["secrets"]),
     "transaction": lambda ask: (one["id"] for one in ask("tx.list", {})["transactions"]),

@@ -26,7 +26,7 @@ TAKEOVER_SECONDS = 15.0
 
 _UNSURE = frozenset({"failed", "internal", "store_failed", "timeout"})
 """Codes of errors after which it is not sure that nothing was done."""
-_SHUT_OUT = frozenset({"certificate_ended", "certificate_revoked", "session_ended"})
+SHUT_OUT = frozenset({"certificate_ended", "certificate_revoked", "session_ended"})
 """Codes of refusals that waiting does not mend, and whose text says what does."""
 
 
@@ -106,7 +106,7 @@ class Session:
                 self._client.connect()
                 return
             except (OSError, ValueError, RpcError) as error:
-                if isinstance(error, RpcError) and error.code in _SHUT_OUT:
+                if isinstance(error, RpcError) and error.code in SHUT_OUT:
                     raise unreachable(self._target, error) from error
                 why = unreachable(self._target, error).message
         raise Failure(f"{failed} within {seconds(limit)}; {why}", Exit.UNREACHABLE, advice=_advice(self._target))
@@ -139,14 +139,15 @@ def reason(target: Target, error: BaseException) -> str:
 
 
 def _advice(target: Target, error: BaseException | None = None) -> str:
-    if isinstance(error, RpcError) and error.code in _SHUT_OUT:
+    if isinstance(error, RpcError) and error.code in SHUT_OUT:
         return ""
     if isinstance(error, RpcTimeout):
         return "Somebody listens there and says nothing: odysseyd hangs; there: systemctl restart odysseyd"
     if target.endpoints[0].kind == "unix":
         return (
             "Is odysseyd running there, and are you root? Another place: --socket PATH, or "
-            "--server HOST:PORT --pki DIR (environment: ODYSSEYCTL_SOCKET, ODYSSEYCTL_SERVER, ODYSSEYCTL_PKI)"
+            "--server HOST:PORT --pki DIR (environment: ODYSSEYCTL_SOCKET, ODYSSEYCTL_SERVER, ODYSSEYCTL_PKI). "
+            "People of a directory sign in first: odysseyctl login NAME --server HOST"
         )
     return (
         "Is odysseyd listening there (`tls_listen`), and is the certificate in --pki of its CA? "

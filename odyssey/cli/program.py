@@ -32,11 +32,15 @@ VARIABLE = "_ODYSSEYCTL_COMPLETE"
 """Environment variable by which a shell asks for completions."""
 _COMMANDS = (
     "platform", "network", "rollout", "node", "exec", "run", "logs", "cp", "explain", "volume", "image", "secret",
-    "host", "deciding", "inventory", "switch", "netconf", "names", "fabric", "path", "events", "tx", "call", "bus",
-    "status", "top", "web", "store", "ca", "session", "audit", "setup", "join", "doctor", "completion",
+    "quota", "host", "deciding", "inventory", "switch", "netconf", "names", "fabric", "path", "events", "tx", "call",
+    "bus", "status", "top", "web", "login", "logout", "whoami", "role", "session", "audit", "store", "ca", "setup",
+    "join", "doctor", "completion",
 )  # fmt: skip
 """The commands in the order of `--help`; each is a name in the module of `odyssey.cli.commands` that is called so."""
-_ELSEWHERE = {"call": "odyssey.cli.commands.tx", "run": "odyssey.cli.commands.exec", "lab": "lab.commands"}
+_ELSEWHERE = {
+    "call": "odyssey.cli.commands.tx", "run": "odyssey.cli.commands.exec", "logout": "odyssey.cli.commands.login",
+    "whoami": "odyssey.cli.commands.login", "lab": "lab.commands",
+}  # fmt: skip
 _LAB = Path(__file__).parents[2] / "lab" / "commands.py"
 """The lab's commands lie beside the sources; an installation has none."""
 
@@ -85,7 +89,7 @@ class Program(click.Group):
 )  # fmt: skip
 @click.option(
     "--pki", envvar="ODYSSEYCTL_PKI", show_envvar=True, metavar="DIR", type=click.Path(),
-    help="Your certificate: cert.pem, key.pem and ca.pem.",
+    help="Your certificate (cert.pem, key.pem and ca.pem), or the folder of a sign-in.",
 )  # fmt: skip
 @click.option(
     "--reconnect", envvar="ODYSSEYCTL_RECONNECT", show_envvar=True, callback=duration, metavar="DURATION",

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -16,9 +17,11 @@ from rdmp.tls import TlsFiles
 SYSTEM_SOCKET = Path("/run/odyssey/odysseyd.sock")
 LAB_DIRECTORY = Path("/var/lib/odyssey-lab")
 LAB_SOCKET = Path("odysseyd/odysseyd.sock")
+LOGIN_FILE = "login.json"
 _CA_FOLDERS = (Path("/etc/odyssey/ca"), Path("/etc/odyssey/pki/orchestrator"))
 """Where the machine of odysseyd has the certificate of its CA."""
 _CA_ADVICE = "--pki DIR names a folder with ca.pem; secrets are sealed only for hosts that this CA knows"
+
 
 @dataclass(frozen=True, slots=True)
 class Target:
@@ -43,12 +46,37 @@ class ConnectionOptions:
         if self.socket and self.server:
             raise Failure("--socket and --server exclude each other: choose one", Exit.USAGE)
         if self.server:
-            from rdmp.enrolment import default_folder  # it needs much that the Unix socket does not
-
-            pki = Path(self.pki) if self.pki else default_folder("operator")
-            return Target(_servers(self.server), _tls_files(pki), self.reconnect)
+            return Target(_servers(self.server), _tls_files(self._folder()), self.reconnect)
         path = Path(self.socket) if self.socket else default_socket(environment)
+        # A sign-in does not take the socket's place unasked: scripts of root would end with somebody's session.
+        if not self.socket and (self.pki or not os.access(path, os.W_OK)):
+            folder = self.login_folder()
+            if server := remembered(folder).get("server"):
+                return Target(_servers(server), _tls_files(folder), self.reconnect)
         return Target((Endpoint("unix", path=str(path.absolute())),), None, self.reconnect)
+
+    def login_folder(self) -> Path:
+        """Where `odysseyctl login` keeps the session."""
+        return Path(self.pki) if self.pki else _own_folder("user")
+
+    def _folder(self) -> Path:
+        operator = _own_folder("operator")
+        signs_in = not (operator / "cert.pem").exists() and remembered(self.login_folder())
+        return self.login_folder() if self.pki or signs_in else operator
+
+
+def _own_folder(role: str) -> Path:
+    from rdmp.enrolment import default_folder  # it needs much that the Unix socket does not
+
+    return default_folder(role)
+
+
+def remembered(folder: Path) -> dict[str, str]:
+    """What `odysseyctl login` noted in a folder: name, server, enrolment, module. Empty if nothing can be read."""
+    try:
+        return {key: one for key, one in json.loads((folder / LOGIN_FILE).read_bytes()).items() if isinstance(one, str)}
+    except (OSError, ValueError, AttributeError):
+        return {}
 
 
 def trusted_ca(options: ConnectionOptions, environment: Mapping[str, str] = os.environ) -> Path:
@@ -86,10 +114,13 @@ def _tls_files(directory: Path) -> TlsFiles:
     """The operator's certificate; its files are named as `odysseyctl ca issue` names them."""
     files = TlsFiles(directory / "cert.pem", directory / "key.pem", directory / "ca.pem")
     for path in (files.cert, files.key, files.ca):
+        if not path.is_file() and (name := remembered(directory).get("name")):
+            raise Failure(f"you are not signed in; run: odysseyctl login {name}", Exit.UNREACHABLE)
         if not path.is_file():
             raise Failure(
                 f"{path} is missing: --pki must name a directory with cert.pem, key.pem and ca.pem",
                 Exit.USAGE,
-                advice="`odysseyctl host join NAME --role operator` prints the command that fetches one",
+                advice="People of a directory sign in: `odysseyctl login`. For an operator `odysseyctl host join NAME "
+                "--role operator` prints the command that fetches one",
             )
     return files

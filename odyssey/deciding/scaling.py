@@ -7,12 +7,14 @@ the largest of the last `downAfter`; of several recommendations the largest coun
 
 from __future__ import annotations
 
+import bisect
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from odyssey.deciding.recommendations import STALE, Demand, Load, Recommendation, of_connections, of_threshold
 from odyssey.model.platform import Network
+from odyssey.model.quota import charged, excess, quota_of
 from odyssey.model.revisions import CANARY
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.thresholds import DOWN_AFTER
@@ -113,7 +115,7 @@ def scale(state: Snapshot, load: Load, before: Mapping[str, Standing], time: flo
                 found[key] = replace(standing, reason=str(hold))
                 continue
             standing = _grown(network, standing) or _shrunk(network, standing, load.now)
-            standing = _compared(network, standing, state)
+            standing = _within_quota(network, _compared(network, standing, state), state, counts)
             wishes[key] = max(standing.count, standing.was)
             found[key] = _carried(network, standing, state, counts)
             counts[key] = max(found[key].count, standing.was)
@@ -203,6 +205,22 @@ def _compared(network: Network, standing: Standing, state: Snapshot) -> Standing
     if standing.count >= (least := min(standing.was, canary.nodes + 1)):
         return standing
     return replace(standing, count=least, reason=f"{standing.reason}; but its canary is compared with an old node")
+
+
+def _within_quota(network: Network, standing: Standing, state: Snapshot, counts: Mapping[str, int]) -> Standing:
+    """The same with no more new nodes than the quota of its platform has room for."""
+    if standing.count <= standing.was or not (quota := quota_of(state, network.platform)):
+        return standing
+    before = charged(state, network.platform)
+
+    def over(count: int) -> tuple[str, str] | None:
+        return excess(quota, charged(state, network.platform, {**counts, network.key: count}), before)
+
+    wanted = range(standing.was + 1, standing.count + 1)
+    count = standing.was + bisect.bisect_left(wanted, True, key=lambda one: over(one) is not None)
+    if count == standing.count or (found := over(count + 1)) is None:
+        return standing
+    return replace(standing, count=count, limit=f"the quota of {network.platform} is {found[1]}")
 
 
 def _carried(network: Network, standing: Standing, state: Snapshot, counts: Mapping[str, int]) -> Standing:

@@ -18,6 +18,7 @@ from odyssey.model.naming import NETCONF, full_key, is_controller, network_docum
 from odyssey.model.revisions import BY_HAND, FAILED, PAUSED, in_short
 from odyssey.model.sight import (
     IN_WORK,
+    NO_QUOTA,
     NO_ROOM,
     UNHEALTHY,
     Json,
@@ -315,6 +316,8 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
         remedy = "wait for it; docs/operations.md tells what to do about a command that does not end"
     elif why.startswith(NO_ROOM):
         remedy = "make room on a host, or add one; odysseyctl host ls shows them"
+    elif why.startswith(NO_QUOTA):
+        remedy = "wait until its old nodes have gone, or raise the quota in the inventory; odysseyctl quota ls"
     elif "deciding resume" in why:
         remedy = f"odysseyctl rollout status {key} tells more; then odysseyctl deciding resume"
     if (found := phases.count(ADMITTED)) < wanted:

@@ -18,6 +18,8 @@ REASON = 200
 """Characters of a reason that a participant gave."""
 NO_ROOM = "no host can take"
 """How it begins when a network waits for room."""
+NO_QUOTA = "the quota has no room for"
+"""The same where the hosts have it."""
 IN_WORK = "a call works on it"
 """Begins what a network waits for while a call holds it."""
 

@@ -34,10 +34,11 @@ class Snapshot:
     """State as of `index`, what open transactions hold, and what was observed.
 
     `reserved` names objects that open transactions hold (``node/shop-app-3``, ``address/172.16.20.3``); `pending` are
-    the nodes among them, which take room on their hosts, and `coming` the platforms. `holdings` are what the hosts that
-    answered have for nodes. `present` names the participants that are connected, and `since` tells since when, in
-    seconds since 1970; `switches` are those that the controller said are connected. `maintenance` are the switches that
-    are out of use. `left` are the `homes` of networks that have gone, which a network of the same name takes over.
+    the nodes among them, which take room on their hosts, `coming` the platforms, and `coming_counts` the counts of
+    networks. `holdings` are what the hosts that answered have for nodes. `present` names the participants that are
+    connected, and `since` tells since when, in seconds since 1970; `switches` are those that the controller said are
+    connected. `maintenance` are the switches that are out of use. `left` are the `homes` of networks that have gone,
+    which a network of the same name takes over.
 
     `revisions` (``shop/app/2``) tell what nodes are made from, `rollouts` how far networks have come with that, and
     `wanted` what platforms become once those are over. `uses` tell how hosts are used that are not simply open, and
@@ -63,6 +64,7 @@ class Snapshot:
     since: Mapping[str, float] = field(default_factory=dict)
     pending: Mapping[str, NodeState] = field(default_factory=dict)
     coming: Mapping[str, Platform] = field(default_factory=dict)
+    coming_counts: Mapping[str, int] = field(default_factory=dict)
     maintenance: Mapping[str, Maintenance] = field(default_factory=dict)
     switches: frozenset[str] = frozenset()
     left: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
@@ -86,10 +88,11 @@ class Snapshot:
             self._by_network.setdefault(node.key, []).append(node)
 
     def expecting(self, coming: Documents) -> Snapshot:
-        """The same, with documents that open transactions would set; only their nodes and platforms are read."""
+        """The same, with documents that open transactions would set; only nodes, platforms and counts are read."""
         after = Snapshot().folded(coming)
         pending = {name: node for name, node in after.nodes.items() if name not in self.nodes}
-        return replace(self, pending=pending, coming=after.platforms)
+        counts = {key: network.count for key, network in after.networks.items()}
+        return replace(self, pending=pending, coming=after.platforms, coming_counts=counts)
 
     def folded(self, changes: Mapping[str, Mapping[str, Any] | None]) -> Snapshot:
         """What the snapshot is after a decision that sets these documents; None deletes. The index rises by one."""

@@ -15,7 +15,7 @@ from odyssey.deciding.hosts import frozen
 from odyssey.deciding.needs import missing
 from odyssey.deciding.outlook import Left, NodeSeen, Outlook, Tries
 from odyssey.model.naming import network_document, network_key
-from odyssey.model.sight import NO_ROOM
+from odyssey.model.sight import NO_QUOTA, NO_ROOM
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import DRAINING, NodeState
 from odyssey.orchestrator.callers import Callers
@@ -27,6 +27,7 @@ from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.steps import STALE_SECONDS
 from odyssey.orchestrator.witnesses import Witnesses
 from odyssey.planning.goals import StartGoal, TaskGoal, WithdrawGoal
+from odyssey.planning.quotas import QUOTA_PATH
 from odyssey.planning.steps import Fetch
 from odyssey.state.store import StoreError
 from odyssey.state.view import StateView
@@ -260,7 +261,8 @@ class Decider:
         except RpcError as error:
             if error.code == "refused" and isinstance(goal := decision.goal, StartGoal | TaskGoal):
                 told = (f"{one.found}: {one.expected.partition('; ')[2] or one.expected}" for one in error.faults)
-                self._refused[_revision(goal)] = Tries(1, time.time(), f"{NO_ROOM} {'; '.join(told)}")
+                lack = NO_QUOTA if any(one.path == QUOTA_PATH for one in error.faults) else NO_ROOM
+                self._refused[_revision(goal)] = Tries(1, time.time(), f"{lack} {'; '.join(told)}")
             elif error.code == "busy":
                 self._rest(decision)
             else:

@@ -29,6 +29,7 @@ from odyssey.planning.documents import neighbours, reachable, service_intent
 from odyssey.planning.names import cache_notes
 from odyssey.planning.operations import Draft, listed
 from odyssey.planning.participants import PARTICIPANTS
+from odyssey.planning.quotas import quota_faults, quota_notes
 from odyssey.planning.steps import (
     CopyStep,
     DrainStep,
@@ -243,7 +244,9 @@ class Builder:
         return found | {key for key in keys if self.network(key).peers}
 
     def finish(self, locks: Iterable[str]) -> Plan:
-        """The plan. Raises PlanRefused if a participant is not connected."""
+        """The plan. Raises PlanRefused if a participant is not connected, or a quota is exceeded."""
+        if faults := list(quota_faults(self._before, self.now, self._steps)):
+            raise PlanRefused(*faults)
         self._require_present()
         # What a transaction will reserve is locked from the start, or the plan would break in its middle on what an
         # unfinished transaction of somebody else holds.
@@ -253,7 +256,7 @@ class Builder:
         notes = (
             *self.notes, *closed(self._before, self.now), *shown(self._before, self.now),
             *crowded(self.now, self.left_out), *volume_notes(self._before, self.now),
-            *cache_notes(self._before, self.now),
+            *cache_notes(self._before, self.now), *quota_notes(self._before, self.now),
         )  # fmt: skip
         steps = (*((FetchStep(tuple(self._fetches)),) if self._fetches else ()), *self._steps)
         return Plan(self._before.index, steps, changes, frozenset(locks) | reserved, notes, tuple(self.afterwards))

@@ -324,14 +324,15 @@ class Plan:
         return merged
 
     def placements(self) -> dict[str, Mapping[str, Any]]:
-        """Documents of the nodes that the plan starts or keeps, and of the platforms that tell what each needs.
+        """Documents of the nodes that the plan starts or keeps, and of their networks and platforms.
 
         For the `pending` of snapshots made while it runs.
         """
         placed: dict[str, Mapping[str, Any]] = {}
+        kinds = "node/", "network/", "platform/"
         for step in self.steps:
             if isinstance(step, TransactionStep):
-                coming = {key: value for key, value in step.changes.items() if key.startswith(("node/", "platform/"))}
+                coming = {key: value for key, value in step.changes.items() if key.startswith(kinds)}
                 placed |= {key: value for key, value in coming.items() if value is not None} | dict(step.passing)
         return placed
 

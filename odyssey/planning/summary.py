@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from odyssey.model.inventory import Inventory
 from odyssey.model.maintenance import Maintenance
 from odyssey.model.platform import Network
+from odyssey.model.quota import described
 from odyssey.model.revisions import CONTAINER
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, STANDBY, WEIGHT, NetworkState, NodeState
@@ -97,6 +98,9 @@ def _inventory_change(old: Inventory, new: Inventory) -> str:
         parts.append("fabric changed")
     if old.document.get("names") != new.document.get("names"):
         parts.append("names changed")
+    was, now = (one.document.get("quotas", {}) for one in (old, new))
+    changed = (name for name in sorted({*was, *now}) if was.get(name) != now.get(name))
+    parts += [f"quota of {name}: {described(now[name]) if name in now else 'removed'}" for name in changed]
     return ", ".join(parts) or "document changed"
 
 

@@ -194,20 +194,24 @@ class CertificateAuthority:
         install(directory, Identity(self.cluster, role, name), key, certificate.decode(), self.bundle)
         return IssuedFiles(directory / "cert.pem", directory / "key.pem", directory / "ca.pem")
 
-    def sign(self, csr_pem: bytes, role: str, name: str, *, series: str = "", hosts: Iterable[str] = ()) -> bytes:
+    def sign(
+        self, csr_pem: bytes, role: str, name: str, *, series: str = "", hosts: Iterable[str] = (),
+        life: datetime.timedelta | None = None,
+    ) -> bytes:  # fmt: skip
         """Answer a PKCS#10 request (RFC 2986) with a certificate for `role`/`name`, PEM.
 
         Only the public key is taken from the request; its signature proves that the asker has the private key.
-        `series` is what `odyssey.security.revocation` gave for it.
+        `series` is what `odyssey.security.revocation` gave for it, `life` one other than this authority's.
         Raises CaError for a request that is damaged, is not signed by its key, or has no P-256 key.
         """
-        return self._certify(checked_request_key(csr_pem), role, name, hosts, series)
+        return self._certify(checked_request_key(csr_pem), role, name, hosts, series, life)
 
     async def signed(
-        self, csr_pem: bytes, role: str, name: str, *, series: str = "", hosts: Iterable[str] = ()
-    ) -> bytes:
+        self, csr_pem: bytes, role: str, name: str, *, series: str = "", hosts: Iterable[str] = (),
+        life: datetime.timedelta | None = None,
+    ) -> bytes:  # fmt: skip
         """`sign` for an event loop, which does not wait for a token. Raises CaError, CaUnavailable among them."""
-        sign = functools.partial(self.sign, csr_pem, role, name, series=series, hosts=hosts)
+        sign = functools.partial(self.sign, csr_pem, role, name, series=series, hosts=hosts, life=life)
         if self.key_uri is None:
             return sign()
         try:
@@ -217,7 +221,10 @@ class CertificateAuthority:
             raise CaUnavailable(f"the CA's key {self.key_uri} was busy for {TURN_SECONDS:g} s; try again") from None
 
     @_using_hsm()
-    def _certify(self, public_key: PublicKey, role: str, name: str, hosts: Iterable[str], series: str = "") -> bytes:
+    def _certify(
+        self, public_key: PublicKey, role: str, name: str, hosts: Iterable[str], series: str = "",
+        life: datetime.timedelta | None = None,
+    ) -> bytes:  # fmt: skip
         """The certificate of `public_key` for `role`/`name`, PEM."""
         uri = subject_uri(self.cluster, role, name)
         now = datetime.datetime.now(datetime.UTC)
@@ -232,7 +239,7 @@ class CertificateAuthority:
             _certificate(name, public_key, [x509.UniformResourceIdentifier(uri), *map(_host_name, hosts)], series)
             .issuer_name(self._certificate.subject)
             .not_valid_before(max(now - CLOCK_SKEW, self._certificate.not_valid_before_utc))
-            .not_valid_after(min(now + (self.life or LEAF_LIFETIME), self._certificate.not_valid_after_utc))
+            .not_valid_after(min(now + (life or self.life or LEAF_LIFETIME), self._certificate.not_valid_after_utc))
             .add_extension(usages, critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier), critical=False)
             .sign(self._key, hashes.SHA256())
@@ -244,7 +251,7 @@ def subject_uri(cluster: str, role: str, name: str) -> str:
     """The URI by which a certificate names its owner. Raises CaError for an unknown role or a malformed name."""
     if role not in ROLES:
         raise CaError(f"role {role!r} is unknown: allowed are {', '.join(ROLES)}")
-    if not _NAME.fullmatch(name):
+    if not _NAME.fullmatch(name.replace("@", ".", 1) if role == "user" else name):  # NAME@REALM
         raise CaError(f"name {name!r} is not allowed: it must match {_NAME.pattern}")
     return f"odyssey://{cluster}/{role}/{name}"
 

@@ -8,6 +8,7 @@ are JSN1 frames with RDMP's `call` and `reply`, without `hello`. Methods:
   trusts nothing else.
 - `enrol.sign` {"token", "role", "name", "csr"} -> {"certificate", "ca", "cluster"}.
 - `enrol.renew` {"certificate", "csr"} -> {"certificate", "ca"}: for a member whose certificate has ended.
+- `login.begin`, `login.finish`: for people, see `odyssey.security.login.signin`.
 """
 
 from __future__ import annotations
@@ -28,14 +29,18 @@ from odyssey.security.ratelimit import RateLimiter, rate_key
 from odyssey.security.renewal import Issuer
 from odyssey.security.tokens import JoinTokens
 from rdmp.contexts import ServerContext, current
+from rdmp.enrolment import SIGN_IN_SECONDS
 from rdmp.frames import Decoder, FrameError, encode
 from rdmp.rpc import RpcError
+from schemas import Fault
 
 _log = logging.getLogger(__name__)
 
 Report = Callable[[Mapping[str, Any]], Awaitable[object]]
 Renew = Callable[[str, str, str], Awaitable[Mapping[str, Any]]]
 """Answers `enrol.renew`: takes certificate, request and the address that they came from. Raises RpcError."""
+Login = Callable[[str, Mapping[str, Any], str], Awaitable[Mapping[str, Any]]]
+"""Answers `login.*`: takes method, parameters and address. Raises RpcError."""
 
 _PARAMETERS = {"token": 256, "role": 32, "name": 64, "csr": 16 * 1024}
 """The parameters of `enrol.sign` and their greatest length in characters."""
@@ -52,11 +57,13 @@ class EnrolLimits:
     messages_per_connection: int = 8
     handshake_timeout: float = 5.0
     idle_timeout: float = 10.0
-    lifetime: float = 30.0
+    lifetime: float = SIGN_IN_SECONDS + 15
     """How long one connection may last in all."""
     burst: int = 20
     """Messages from one address at once."""
     per_minute: float = 30.0
+    sign_ins: int = 60
+    """From one address at once, and in a minute; a whole team may come from one jump host."""
     addresses: int = 4096
     """Addresses whose rate is remembered."""
 
@@ -86,6 +93,7 @@ class EnrolServer:
         limits: EnrolLimits | None = None,
         report: Report | None = None,
         renew: Renew | None = None,
+        login: Login | None = None,
     ) -> None:
         """`report` is told {"role", "name", "address"} of each certificate before it is handed out.
 
@@ -102,6 +110,8 @@ class EnrolServer:
         """Is told address, service and error of each refusal."""
         self._renew = renew
         self._rates = RateLimiter(self._limits.burst, self._limits.per_minute, self._limits.addresses)
+        self._login = login
+        self._login_rates = RateLimiter(2 * self._limits.sign_ins, 2 * self._limits.sign_ins, self._limits.addresses)
         self._addresses: Counter[str] = Counter()
         self._tasks: set[asyncio.Task[None]] = set()
         self._listener: socket.socket | None = None
@@ -216,6 +226,7 @@ class EnrolServer:
         try:
             result = await self._dispatch(message.get("method"), message.get("params"), address)
         except RpcError as refused:
+            refused.faults = tuple(map(_unquoted, refused.faults))
             _log.warning("enrolment: refused %s: %s", address, refused)
             self.refused(address, "enrol", refused)
             return {"type": "reply", "id": call_id, "error": refused.to_json()}
@@ -226,11 +237,14 @@ class EnrolServer:
         return {"type": "reply", "id": call_id, "result": result}
 
     async def _dispatch(self, method: object, params: object, address: str) -> Mapping[str, Any]:
-        delay = self._rates.wait(address, time.monotonic())
+        login = self._login if method in ("login.begin", "login.finish") else None
+        delay = (self._login_rates if login else self._rates).wait(address, time.monotonic())
         if delay > 0:
             raise EnrolRefused("rate", f"too many attempts from {address}: wait {delay:.0f} s, then try again")
         if not isinstance(params, dict):
             raise EnrolRefused("bad_message", "params must be an object")
+        if login is not None:
+            return await login(str(method), params, address)
         if method == "enrol.ca":
             return {"ca": self._authority.pem.decode()}
         self.check()
@@ -239,7 +253,7 @@ class EnrolServer:
         if method == "enrol.renew" and self._renew is not None:
             texts = _texts(params, _RENEWAL)
             return await self._renew(texts["certificate"], texts["csr"], address)
-        raise EnrolRefused("unknown_method", "there are enrol.ca, enrol.sign and enrol.renew, and nothing else here")
+        raise EnrolRefused("unknown_method", "there are enrol.ca, enrol.sign, enrol.renew, login.begin, login.finish")
 
     async def _sign(self, params: Mapping[str, str], address: str) -> Mapping[str, Any]:
         """Sign first, then use the token up, then hand out: a request that cannot be signed costs no token."""
@@ -261,6 +275,11 @@ class EnrolServer:
             "ca": self._authority.bundle,
             "cluster": self._authority.cluster,
         }
+
+
+def _unquoted(fault: Fault) -> Fault:
+    """The same without what was found: that may be a password."""
+    return Fault(fault.path, None, fault.expected, f"{fault.path}: expected {fault.expected}")
 
 
 def _texts(params: Mapping[str, Any], wanted: Mapping[str, int] = _PARAMETERS) -> dict[str, str]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""A P-256 key in a PKCS#11 token, named by a URI (RFC 7512).
+"""Keys in PKCS#11 tokens: that of the CA, named by a URI (RFC 7512), and those of people's cards.
 
 Each use is a process of its own (`hsm_worker`). A vendor's library that hangs or crashes takes only that one with it,
 and no session is kept that a pulled card could spoil. Certificates are signed rarely enough for that.
@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 import json
 import os
+import ssl
 import stat
 import subprocess
 import sys
@@ -26,6 +27,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 SIGN_SECONDS = 8.0
 GENERATE_SECONDS = 120.0
+CARD_SECONDS = 60.0
+"""A card may wait to be touched."""
+CARD_CERTIFICATES = 16
 KILL_SECONDS = 1.0
 """How long a killed worker is waited for: one that hangs in a driver does not end."""
 EXAMPLE = "pkcs11:token=odyssey;object=odyssey-ca?module-path=/usr/lib/LIBRARY.so&pin-source=file:/etc/odyssey/ca.pin"
@@ -119,6 +123,52 @@ class HsmKey(ec.EllipticCurvePrivateKey):
         raise HsmError(f"{self.uri} does not leave its token")
 
     exchange = private_numbers = private_bytes = __copy__ = __deepcopy__ = _stays
+
+
+@dataclass(frozen=True, slots=True)
+class CardCertificate:
+    """A certificate, with label and `serial` of its token and the `id` of its key in hexadecimal digits."""
+
+    token: str
+    serial: str
+    id: str
+    pem: str
+
+
+class SmartCard:
+    """The cards that a library sees, or the one with a `label`. Each method raises HsmError."""
+
+    def __init__(self, module: str | None, label: str | None = None) -> None:
+        """Without a `module` it is OpenSC's."""
+        usual = (one for pattern in ("lib*", "lib/*") for one in Path("/usr").glob(f"{pattern}/opensc-pkcs11.so"))
+        if (found := Path(module) if module else next(usual, None)) is None:
+            raise HsmError("OpenSC is not installed (Debian: opensc-pkcs11); --module names another library")
+        if not found.is_file():
+            raise HsmError(f"there is no library {found}")
+        self._module, self._label = str(_library(found)), label
+
+    def certificates(self) -> list[CardCertificate]:
+        """Those that can be read without a PIN."""
+        found = self._ask({"attributes": {"token": self._label} if self._label else {}, "list": True})
+        if not found:
+            raise HsmError(f"{self._module} sees no card with a certificate; plug it in, or look at --token")
+        if len(found) > CARD_CERTIFICATES:
+            raise HsmError(f"there are {len(found)} certificates; choose one card with --token")
+        return [CardCertificate(*names, ssl.DER_cert_to_PEM_cert(bytes.fromhex(der))) for *names, der in found]  # type: ignore[call-arg]
+
+    def sign(self, certificate: CardCertificate, pin: str, data: bytes) -> bytes:
+        """The signature of the SHA-256 of `data`: ECDSA in DER, or RSASSA-PKCS1-v1_5."""
+        if not pin:
+            raise HsmError("the PIN is empty, and was not tried")
+        attributes = {"token": certificate.token, "serial": certificate.serial, "id": certificate.id}
+        digest = hashlib.sha256(data).hexdigest()
+        return bytes.fromhex(self._ask({"attributes": attributes, "pin": pin, "insist": True, "digest": digest}))
+
+    def _ask(self, request: Mapping[str, Any]) -> Any:
+        answer = _work({"module": self._module, **request}, CARD_SECONDS)
+        if "result" not in answer:
+            raise HsmError(f"the card: {answer.get('error', 'the PIN is wrong; a few wrong ones lock it')}")
+        return answer["result"]
 
 
 def _library(module: Path) -> Path:

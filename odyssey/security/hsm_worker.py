@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from typing import Any
 
 Json = Mapping[str, Any]
+SHA256_INFO = "3031300d060960864801650304020105000420"
+"""What stands before a digest in an RSA signature (RFC 8017, 9.2); not every card hashes by itself."""
 
 
 class Unusable(Exception):
@@ -19,7 +21,7 @@ class Unusable(Exception):
 
 
 def main() -> None:
-    """Answer with `result` (hexadecimal), `error` or `wrongPin`, within the seconds that the argument gives."""
+    """Answer with `result`, `error` or `wrongPin`, within the seconds that the argument gives. Bytes go in hex."""
     signal.setitimer(signal.ITIMER_REAL, float(sys.argv[1]))  # whoever started it may be killed first
     with os.fdopen(os.dup(1), "w") as answers:
         os.dup2(2, 1)  # some libraries print
@@ -31,8 +33,10 @@ def _answer(request: Json) -> Json:
         import pkcs11
     except ImportError:
         return {"error": "the extra pkcs11 is not installed: pip install 'odyssey-sdmi[pkcs11]'"}
-    digest = request["digest"]
+    digest = request.get("digest")
     try:
+        if request.get("list"):
+            return {"result": [found for token in _tokens(request) for found in _certificates(token)]}
         with _token(request).open(rw=digest is None, user_pin=request["pin"]) as session:
             return {"result": _use(session, request["attributes"], digest).hex()}
     except (pkcs11.PinIncorrect, pkcs11.PinInvalid, pkcs11.PinLenRange):
@@ -43,8 +47,7 @@ def _answer(request: Json) -> Json:
         return {"error": f"{request['module']} says {error!r}; may this user reach library and device?"}
 
 
-def _token(request: Json) -> Any:
-    """The one token that is meant, if the PIN may be tried on it."""
+def _tokens(request: Json) -> list[Any]:
     from pkcs11 import TokenFlag, lib
 
     def meant(token: Any) -> bool:
@@ -52,7 +55,24 @@ def _token(request: Json) -> Any:
         told = {"token": token.label, "serial": serial, "manufacturer": token.manufacturer_id, "model": token.model}
         return all(request["attributes"].get(name, value) == value for name, value in told.items())
 
-    found = list(filter(meant, lib(request["module"]).get_tokens(token_flags=TokenFlag.TOKEN_INITIALIZED)))
+    return list(filter(meant, lib(request["module"]).get_tokens(token_flags=TokenFlag.TOKEN_INITIALIZED)))
+
+
+def _certificates(token: Any) -> list[tuple[str, str, str, str]]:
+    """Label and serial of the token, with id and DER of each certificate."""
+    from pkcs11 import Attribute, ObjectClass
+
+    with token.open() as session:
+        found = list(session.get_objects({Attribute.CLASS: ObjectClass.CERTIFICATE}))
+        serial = token.serial.decode(errors="replace")
+        return [(token.label, serial, one[Attribute.ID].hex(), one[Attribute.VALUE].hex()) for one in found]
+
+
+def _token(request: Json) -> Any:
+    """The one token that is meant, if the PIN may be tried on it."""
+    from pkcs11 import TokenFlag
+
+    found = _tokens(request)
     if len(found) != 1:
         raise Unusable("several tokens match; add serial= to the URI" if found else "it is not there; plug it in")
     if found[0].flags & (TokenFlag.USER_PIN_FINAL_TRY | TokenFlag.USER_PIN_LOCKED):
@@ -72,6 +92,8 @@ def _use(session: Any, attributes: Mapping[str, str], digest: str | None) -> byt
     if digest is not None:
         if len(keys) != 1:
             raise Unusable(f"the token has {len(keys)} private keys of that name; the URI must name one")
+        if keys[0].key_type == KeyType.RSA:
+            return bytes(keys[0].sign(bytes.fromhex(SHA256_INFO + digest), mechanism=Mechanism.RSA_PKCS))
         return encode_ecdsa_signature(keys[0].sign(bytes.fromhex(digest), mechanism=Mechanism.ECDSA))
     if keys:
         raise Unusable("the token has a key of that name already; a new CA needs another object= or id=")

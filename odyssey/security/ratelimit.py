@@ -31,6 +31,10 @@ class RateLimiter:
             self._buckets.popitem(last=False)
         return delay
 
+    def forget(self, address: str) -> None:
+        """Give it all its attempts back."""
+        self._buckets.pop(rate_key(address), None)
+
 
 def rate_key(address: str) -> str:
     """What counts as one address."""

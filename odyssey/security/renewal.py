@@ -104,11 +104,13 @@ class Issuer:
         """Whether it is time to renew a certificate."""
         return self.trust.due(certificate, self._config.certificate_life, time.time())
 
-    async def signed(self, csr_pem: bytes, role: str, name: str, *, series: str = "") -> bytes:
+    async def signed(
+        self, csr_pem: bytes, role: str, name: str, *, series: str = "", life: timedelta | None = None
+    ) -> bytes:
         """The certificate of a newcomer, PEM. Raises CaError."""
         if self.trust.urgent:
             raise CaError("nobody joins during `ca rotate --now`")
-        return await self._authority(self.trust.signer(role)).signed(csr_pem, role, name, series=series)
+        return await self._authority(self.trust.signer(role)).signed(csr_pem, role, name, series=series, life=life)
 
     async def successor(self, old: Certificate, request: str) -> str:
         """A certificate with the names of a genuine one, PEM. Raises RpcError if that is revoked, CaError."""

@@ -6,19 +6,21 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 import schemas
 from odyssey.state.audit import account
 from odyssey.state.store import Set, Step, Store, StoreError
+from rdmp.moment import rfc3339
 from rdmp.rpc import RpcError
-from rdmp.tls import Caller
+from rdmp.tls import Caller, how_to_get
 
 PREFIX = "session/"
 SESSIONS_PER_SUBJECT = 64
 SWEEP_SECONDS = 60.0
+_OPTIONAL = ("parent", "directory", "card")
 _log = logging.getLogger(__name__)
 
 
@@ -35,12 +37,16 @@ class Session:
     until: float
     groups: tuple[str, ...] = ()
     read_only: bool = False
+    parent: str = ""
+    directory: str = ""
+    card: str = ""
 
     def to_json(self) -> dict[str, Any]:
         """Its document."""
         return {
             "id": self.id, "kind": self.kind, "subject": self.subject, "source": self.source, "address": self.address,
             "from": self.since, "until": self.until, "groups": list(self.groups), "readOnly": self.read_only,
+            **{key: value for key in _OPTIONAL if (value := getattr(self, key))},
         }  # fmt: skip
 
     @classmethod
@@ -48,7 +54,7 @@ class Session:
         """The inverse of `to_json`."""
         return cls(
             one["id"], one["kind"], one["subject"], one["source"], one["address"], one["from"], one["until"],
-            tuple(one["groups"]), one["readOnly"],
+            tuple(one["groups"]), one["readOnly"], *(one.get(key, "") for key in _OPTIONAL),
         )  # fmt: skip
 
 
@@ -60,6 +66,9 @@ class Sessions:
         self._store = store
         self._clock = clock
         self._known: dict[str, Session] = {}
+        # What directories said since, by id: it counts before `save` has stored it.
+        self._groups: dict[str, tuple[str, ...]] = {}
+        self._void: dict[str, str] = {}
         self._writing = asyncio.Lock()
 
     async def load(self) -> None:
@@ -71,13 +80,19 @@ class Sessions:
                 self._known[document.value["id"]] = Session.from_json(document.value)
 
     def current(self) -> list[Session]:
-        """Those that have not expired, oldest first."""
-        return sorted((one for one in self._known.values() if self._clock() < one.until), key=lambda one: one.since)
+        """Those that count, oldest first."""
+        found = (self.find(one.kind, one.id) for one in self._known.values())
+        return sorted(filter(None, found), key=lambda one: one.since)
 
     def find(self, kind: str, session_id: str) -> Session | None:
-        """The session, if it is of that kind and has not expired."""
+        """The session, if it is of that kind and counts. One with a parent counts with that, and has its groups."""
         found = self._known.get(session_id)
-        return found if found is not None and found.kind == kind and self._clock() < found.until else None
+        if found is None or found.kind != kind or self._clock() >= found.until or session_id in self._void:
+            return None
+        if found.parent:
+            parent = self.find("certificate", found.parent)
+            return parent and replace(found, groups=parent.groups)
+        return replace(found, groups=self._groups[session_id]) if session_id in self._groups else found
 
     def check(self, caller: Caller) -> Caller:
         """For the hub's gate: a `user` counts only with the session of its certificate, whose groups it gets."""
@@ -85,22 +100,54 @@ class Sessions:
             return caller
         found = self.find("certificate", caller.certificate.serial)
         if found is None or found.subject != caller.subject:
-            raise RpcError("session_ended", f"the session of {caller.subject} has ended; sign in again")
+            text = f"the session of {caller.subject} has ended; {how_to_get('user', caller.name)}"
+            raise RpcError("session_ended", text)
         return replace(caller, groups=found.groups)
 
-    async def begin(self, session: Session) -> None:
-        """Store a new session. Raises ValueError for a wrong one, RpcError for one too many, and StoreError."""
-        schemas.check("session", session.to_json())
-        await asyncio.shield(self._begin(session))  # a commit is written though its caller has gone: so is memory
+    async def begin(self, session: Session, *, make_room: bool = False) -> None:
+        """Store a new session. Raises ValueError for a wrong one, and StoreError.
 
-    async def _begin(self, new: Session) -> None:
+        One too many raises RpcError, or with `make_room` ends the oldest: who cannot sign in cannot end any.
+        """
+        schemas.check("session", session.to_json())
+        # A commit is written though its caller has gone: so is memory.
+        await asyncio.shield(self._begin(session, make_room))
+
+    async def _begin(self, new: Session, make_room: bool) -> None:
         async with self._writing:
-            if sum(one.subject == new.subject for one in self.current()) >= SESSIONS_PER_SUBJECT:
-                text = f"{new.subject} has {SESSIONS_PER_SUBJECT} sessions; `odysseyctl session end` ends some"
-                raise RpcError("refused", text)
-            record = account(new.subject, "session.begin", on=new.id, address=new.address, groups=new.groups)
+            if len(own := [one for one in self.current() if one.subject == new.subject]) >= SESSIONS_PER_SUBJECT:
+                if not make_room:
+                    text = f"{new.subject} has {SESSIONS_PER_SUBJECT} sessions; `odysseyctl session end` ends some"
+                    raise RpcError("refused", text)
+                await self._remove(lambda one: one.id == own[0].id, new.subject, ())
+            text = f"by {new.source}" + (f" {new.card}" if new.card else "") + f", until {rfc3339(new.until)}"
+            record = account(new.subject, "session.begin", on=new.id, text=text, address=new.address, groups=new.groups)
             await self._store.commit(Set(PREFIX + new.id, new.to_json(), expect=0), [record])
             self._known[new.id] = new
+
+    def regroup(self, sessions: Iterable[Session], groups: tuple[str, ...]) -> None:
+        """Give sessions other groups, from now on."""
+        self._groups |= {one.id: groups for one in sessions if one.id in self._known}
+
+    def void(self, sessions: Iterable[Session], why: str) -> None:
+        """Let sessions count no more, from now on."""
+        self._void |= {one.id: why for one in sessions if one.id in self._known}
+
+    async def save(self, by: str) -> None:
+        """Store what `regroup` and `void` were told, with audit records in the name of `by`. Raises StoreError."""
+        await asyncio.shield(self._save(by))
+
+    async def _save(self, by: str) -> None:
+        async with self._writing:
+            await self._remove(lambda one: one.id in self._void, by, ())
+            changed = [replace(self._known[key], groups=groups) for key, groups in self._groups.items()]
+            changed = [one for one in changed if one != self._known[one.id]]
+            steps: list[Step] = [Set(PREFIX + one.id, one.to_json()) for one in changed]
+            for subject, text in {(one.subject, _difference(self._known[one.id], one)) for one in changed}:
+                steps.append(account(by, "session.groups", on=subject, text=text))
+            if steps:
+                await self._store.commit(None, steps)
+            self._known |= {one.id: one for one in changed}
 
     async def end(self, which: Callable[[Session], bool], by: str, more: Sequence[Step] = ()) -> list[Session]:
         """End sessions in the name of `by`, in one commit with `more`; returns them. Raises StoreError."""
@@ -108,15 +155,21 @@ class Sessions:
 
     async def _end(self, which: Callable[[Session], bool], by: str, more: Sequence[Step]) -> list[Session]:
         async with self._writing:
-            ended, steps = list(filter(which, self._known.values())), list(more)
-            for one in ended:
-                text = f"of {one.subject}{'' if self._clock() < one.until else ', expired'}"
-                steps += [Set(PREFIX + one.id, None), account(by, "session.end", on=one.id, text=text)]
-            if steps:
-                await self._store.commit(None, steps)
-            for one in ended:
-                del self._known[one.id]
-            return ended
+            return await self._remove(which, by, more)
+
+    async def _remove(self, which: Callable[[Session], bool], by: str, more: Sequence[Step]) -> list[Session]:
+        chosen = {one.id for one in self._known.values() if which(one)}
+        ended, steps = [one for one in self._known.values() if chosen & {one.id, one.parent}], list(more)
+        for one in ended:
+            why = self._void.get(one.parent or one.id) or ("" if self._clock() < one.until else "expired")
+            text = f"of {one.subject}" + (f", {why}" if why else "")
+            steps += [Set(PREFIX + one.id, None), account(by, "session.end", on=one.id, text=text)]
+        if steps:
+            await self._store.commit(None, steps)
+        for one in ended:
+            for table in (self._known, self._groups, self._void):
+                table.pop(one.id, None)
+        return ended
 
     async def sweep(self, by: str) -> None:
         """Remove the documents of expired sessions, for ever."""
@@ -126,3 +179,8 @@ class Sessions:
                 await self.end(lambda one: self._clock() >= one.until, by)
             except StoreError as error:
                 _log.warning("expired sessions stay in the store for now: %s", error)
+
+
+def _difference(old: Session, new: Session) -> str:
+    left, joined = sorted({*old.groups} - {*new.groups}), sorted({*new.groups} - {*old.groups})
+    return "; ".join(f"{verb} {', '.join(names)}" for verb, names in (("left", left), ("joined", joined)) if names)

@@ -16,6 +16,7 @@ import schemas
 from odyssey.config import AuditSettings, Config, OrchestratorLimits
 from odyssey.daemon import running
 from odyssey.security.ca import CertificateAuthority
+from odyssey.security.login.settings import LoginSettings
 from rdmp.client import Client
 from rdmp.endpoints import Endpoint
 from rdmp.hub import Hub
@@ -195,6 +196,7 @@ class Orchestra:
         self.roles: dict[str, Any] = {}
         self.limits = LIMITS
         self.audit = AuditSettings()
+        self.login = LoginSettings()
         self.metrics_listen: tuple[str, int] | None = None
         self.enrol_listen: tuple[str, int] | None = None
         self._stack = contextlib.AsyncExitStack()
@@ -206,7 +208,7 @@ class Orchestra:
             unix_socket=self.folder / "odysseyd.sock", tls_listen=("127.0.0.1", self.port),
             enrol_listen=self.enrol_listen,
             limits=self.limits, rdmp=Limits(**self.rdmp), roles=self.roles, metrics_listen=self.metrics_listen,
-            audit=self.audit,
+            audit=self.audit, login=self.login,
         )  # fmt: skip
         self.hub = await self._stack.enter_async_context(running(config))
 

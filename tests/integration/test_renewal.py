@@ -349,5 +349,5 @@ async def test_a_ca_that_is_shown_behind_the_pinned_one_is_not_trusted(
     liar = EnrolServer(site.new, None, enrol_context(files.cert, files.key))  # type: ignore[arg-type]
     site.stack.push_async_callback(liar.close)
     where = Endpoint("tls", "127.0.0.1", await liar.serve("127.0.0.1", 0))
-    with pytest.raises(EnrolmentError, match="CERTIFICATE_VERIFY_FAILED"):
+    with pytest.raises(EnrolmentError, match="of no CA that is known"):
         await enrol(where, token["token"], "agent", "h1", site.folder / "h1")

@@ -23,7 +23,10 @@ from rdmp.endpoints import Endpoint
 from rdmp.enrolment import pki_files
 from rdmp.limits import Limits
 from rdmp.rpc import RpcError
-from tests.integration.orchestra import INVENTORY, LIMITS, PLATFORM, Json, Orchestra
+from rdmp.tls import TlsFiles
+from tests.directories import Slapd
+from tests.integration import people
+from tests.integration.orchestra import INVENTORY, LIMITS, PLATFORM, Json
 from tests.ports import free_port
 from tests.waiting import PATIENCE, until
 from web import daemon
@@ -48,7 +51,7 @@ def scale(count: int, **options: Any) -> Json:
 class Site:
     """Both daemons in this process."""
 
-    orchestra: Orchestra
+    orchestra: people.Site
     config: Config
 
     def tls(self) -> ssl.SSLContext:
@@ -84,7 +87,10 @@ class Site:
         return link.partition("#code=")[2]
 
     async def sign_in(self, name: str = "alice", **params: Any) -> str:
-        status, _, headers = await self.http("POST", "/session", {"code": await self.code(name, **params)})
+        return await self.cookie(await self.code(name, **params))
+
+    async def cookie(self, code: str) -> str:
+        status, _, headers = await self.http("POST", "/session", {"code": code})
         assert status == 204
         return headers["Set-Cookie"].partition(";")[0].partition("=")[2]
 
@@ -109,7 +115,7 @@ class Site:
 @contextlib.asynccontextmanager
 async def running(link_life: float = 600.0, **settings: Any) -> AsyncIterator[Site]:
     with tempfile.TemporaryDirectory() as name:  # short enough for a socket
-        orchestra, stop = Orchestra(Path(name)), asyncio.Event()
+        orchestra, stop = people.Site(Path(name)), asyncio.Event()
         orchestra.roles, orchestra.limits = ROLES, replace(LIMITS, link_life=link_life)
         orchestra.authority.issue("web", "web", pki := Path(name, "web"), hosts=["127.0.0.1"])
         config = Config(
@@ -172,6 +178,31 @@ async def test_a_revocation_ends_sessions_and_links(site: Site) -> None:
     assert (await site.http("GET", "/api/view", cookie=cookie))[0] == 401
     assert (await site.http("POST", "/session", {"code": code}))[0] == 403
     await site.view(other, "platform=shop")
+
+
+async def test_a_cookie_has_the_groups_of_now_and_ends_with_its_sign_in(site: Site, tmp_path: Path) -> None:
+    async def code(files: TlsFiles) -> str:
+        async with whole.client(files) as client:
+            return str((await client.call("session.create", {}))["link"]).partition("#code=")[2]
+
+    async def answers(cookie: str, status: int) -> bool:
+        return (await site.rpc(cookie, "service.call", scale(2, dryRun=True)))[0] == status
+
+    with Slapd(tmp_path / "ldap") as slapd:
+        (whole := site.orchestra).roles = {"netops": people.NETOPS}
+        await whole.configure(ldap=slapd.table())
+        await site.connected()
+        laptop, desk = await whole.enter("alice"), await whole.enter("alice")
+        stolen, kept = await site.cookie(await code(laptop)), await site.cookie(await code(desk))
+        unused = await code(laptop)
+        assert await answers(stolen, 200) and (await site.rpc(stolen, "login.end", {"all": True}))[0] == 403
+        async with whole.client(laptop) as client:
+            assert len((await client.call("login.end", {}))["sessions"]) == 2
+        assert await answers(stolen, 401) and (await site.http("POST", "/session", {"code": unused}))[0] == 403
+        slapd.leave("alice", "netops")
+        await until(lambda: answers(kept, 403))
+        slapd.dismiss("alice")
+        await until(lambda: answers(kept, 401))
 
 
 async def test_a_session_outlives_odysseyd(site: Site) -> None:

@@ -164,9 +164,8 @@ def _address(answer: Mapping[str, Any]) -> str | None:
 
 def _guess(app: App) -> str | None:
     """Whoever reaches odysseyd by TLS knows an address of it."""
-    if not app.connection.server:
-        return None
-    return ",".join(f"{one.strip().rpartition(':')[0]}:{ENROL_PORT}" for one in app.connection.server.split(","))
+    known = (one for one in app.connection.target().endpoints if one.kind == "tls")
+    return ",".join(f"{str(one).removeprefix('tls:').rpartition(':')[0]}:{ENROL_PORT}" for one in known) or None
 
 
 def _row(item: Mapping[str, Any]) -> dict[str, Any]:

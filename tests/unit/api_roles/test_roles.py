@@ -112,7 +112,7 @@ def test_a_document_may_replace_a_default_role() -> None:
     authorise(Who("operator", "bob"), Permission("addNode", "shop", "app"), roles)
     with pytest.raises(Forbidden):
         authorise(ALICE, Permission("addNode", "shop", "app"), roles)
-    assert len(roles) == len(DEFAULT_ROLES)
+    assert [one.name for one in roles] == ["root", *(one.name for one in DEFAULT_ROLES)]
 
 
 @pytest.mark.parametrize(

@@ -35,6 +35,7 @@ def knowing(daemon: FakeDaemon) -> FakeDaemon:
         "volume.list": {"volumes": [{"host": "h1", "volume": "odyssey-db"}]},
         "image.list": {"images": [{"references": ["shop-app:1"]}]},
         "session.list": {"sessions": [{"id": "5c0ffee1", "subject": "user/alice"}]},
+        "role.list": {"services": [{"service": "addNode"}]},
         "secret.list": {"secrets": [{"secret": "shop/db-password"}]},
     }  # fmt: skip
     return daemon
@@ -104,4 +105,4 @@ def test_every_argument_that_names_something_completes(knowing: FakeDaemon) -> N
         for command, parameter in strings(program)
         if parameter.name not in OWN_WORDS and not parameter.shell_complete(root, "")
     }
-    assert silent == {" ca issue name"}
+    assert silent == {" ca issue name", " login name", " role explain who"}

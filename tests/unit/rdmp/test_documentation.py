@@ -12,7 +12,7 @@ from rdmp.limits import Limits
 
 ROOT = Path(__file__).parents[3]
 TEXT = (ROOT / "docs/rdmp.md").read_text()
-OF_ODYSSEYD = {"not_leading", "session_ended", "store_away"}
+OF_ODYSSEYD = {"not_leading", "role_lost", "session_ended", "store_away"}
 """Codes that the handler gives and every client has to know."""
 
 

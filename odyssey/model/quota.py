@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What a platform may take of the cluster, and what it is charged (docs/people.md, "Quotas")."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from odyssey.model.platform import Network
+from odyssey.model.snapshot import Snapshot
+from odyssey.model.state import RUN, NodeState
+
+ANY_PLATFORM = "*"
+_UNITS = {"nodes": "nodes", "cpus": "cpus", "memoryMiB": "MiB"}
+
+
+@dataclass(frozen=True, slots=True)
+class Amount:
+    """Nodes, with their thousandths of a CPU and MiB of memory."""
+
+    nodes: int = 0
+    millicpus: int = 0
+    memory: int = 0
+
+    @classmethod
+    def of(cls, network: Network | None) -> Amount:
+        """One node that is made from a definition."""
+        return cls(1) if network is None else cls(1, network.resources.millicpus, network.resources.memory)
+
+    @classmethod
+    def largest(cls, amounts: Iterable[Amount]) -> Amount:
+        """The most of each part."""
+        return cls(*map(max, zip(*((one.nodes, one.millicpus, one.memory) for one in amounts), strict=True)))
+
+    def __add__(self, other: Amount) -> Amount:
+        return Amount(self.nodes + other.nodes, self.millicpus + other.millicpus, self.memory + other.memory)
+
+    def __mul__(self, times: int) -> Amount:
+        return Amount(self.nodes * times, self.millicpus * times, self.memory * times)
+
+    def to_json(self) -> dict[str, float]:
+        """With the fields of a quota."""
+        return {"nodes": self.nodes, "cpus": self.millicpus / 1000, "memoryMiB": self.memory}
+
+
+def quota_of(snapshot: Snapshot, platform: str) -> Mapping[str, Any]:
+    """The limits (``nodes``, ``cpus``, ``memoryMiB``) that the inventory sets for a platform; empty if none."""
+    quotas = snapshot.inventory.document.get("quotas", {}) if snapshot.inventory is not None else {}
+    found: Mapping[str, Any] = quotas.get(platform, quotas.get(ANY_PLATFORM, {}))
+    return found
+
+
+def charged(snapshot: Snapshot, platform: str, counts: Mapping[str, int] = {}) -> Amount:
+    """What counts against the quota of a platform, if its networks had `counts` (by key) in place of theirs.
+
+    That is what each network wants, or what it has if that is more: nodes that drain take room too. One node of each
+    network is free beyond what it wants, so that a full quota holds up no repair, update or drain of a host.
+    """
+    found, total = snapshot.platforms.get(platform), Amount()
+    for key in (network.key for network in found.networks.values()) if found else ():
+        nodes = [*snapshot.nodes_of(key), *(node for node in snapshot.pending.values() if node.key == key)]
+        wanted, placed = _wanted(snapshot, key, counts), _sizes(snapshot, (one for one in nodes if one.phase != RUN))
+        free = Amount.largest(placed) if wanted.nodes else Amount()
+        total += Amount.largest((wanted, sum(placed, free * -1)))
+        total = sum(_sizes(snapshot, (one for one in nodes if one.phase == RUN)), total)
+    return total
+
+
+def _sizes(snapshot: Snapshot, nodes: Iterable[NodeState]) -> list[Amount]:
+    return [Amount.of(snapshot.definition(node)) for node in nodes]
+
+
+def _wanted(snapshot: Snapshot, key: str, counts: Mapping[str, int]) -> Amount:
+    """Count and standby nodes of a network; during a rollout each may be of either revision."""
+    network, state, rollout = snapshot.network(key), snapshot.networks.get(key), snapshot.rollout(key)
+    if network is None or state is None:
+        return Amount()
+    size = Amount.largest(Amount.of(snapshot.made(key, number)) for number in (rollout.safe, rollout.wanted))
+    return size * (max(counts.get(key, state.count), snapshot.coming_counts.get(key, 0)) + network.scale.standby)
+
+
+def excess(quota: Mapping[str, Any], amount: Amount, before: Amount) -> tuple[str, str] | None:
+    """What of `amount` is above the quota and above `before`, and the limits of that; None if nothing is.
+
+    So a platform that is above a quota which was lowered keeps what it has.
+    """
+    new, old = amount.to_json(), before.to_json()
+    over = [part for part, most in quota.items() if new[part] > max(most, old[part])]
+    return (described({part: new[part] for part in over}), described({p: quota[p] for p in over})) if over else None
+
+
+def described(parts: Mapping[str, Any]) -> str:
+    """`8 nodes, 4 cpus, 2048 MiB`."""
+    return ", ".join(f"{parts[part]:.12g} {unit}" for part, unit in _UNITS.items() if part in parts) or "no limit"

@@ -1,0 +1,179 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Cards: a certificate of the organisation's own CA names the person (RFC 5280), and its key signs our question."""
+
+from __future__ import annotations
+
+import datetime
+import itertools
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import TypeVar
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
+from cryptography.x509 import verification
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from odyssey.security.ca import RSA_BITS
+from odyssey.security.login.directory import Away, Denied, content
+from odyssey.security.login.settings import CardSettings
+
+E = TypeVar("E", bound=x509.ExtensionType)
+_USAGES = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SMARTCARD_LOGON)
+_PRINCIPAL_NAME = x509.ObjectIdentifier("1.3.6.1.4.1.311.20.2.3")  # Microsoft's UPN
+_PEM_CRL = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)
+_UNREADABLE = (
+    ValueError, TypeError, KeyError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension,
+    x509.UnsupportedGeneralNameType,
+)  # fmt: skip
+
+
+def to_be_signed(name: str, nonce: str, csr: str) -> bytes:
+    """What a card signs. With the request in it, a signature that is relayed fetches a certificate for its maker."""
+    return "\0".join(("odyssey login 1", name, nonce, csr)).encode()
+
+
+@dataclass(frozen=True, slots=True)
+class Card:
+    """A certificate that counts."""
+
+    certificate: x509.Certificate
+
+    @property
+    def id(self) -> str:
+        """Its serial number in hexadecimal digits, and its issuer."""
+        return f"{self.certificate.serial_number:x} {self.certificate.issuer.rfc4514_string()}"
+
+    def verify(self, signature: bytes, data: bytes) -> None:
+        """Raise Denied unless its key has signed the SHA-256 of `data`, by ECDSA or RSASSA-PKCS1-v1_5."""
+        key = self.certificate.public_key()
+        try:
+            if isinstance(key, rsa.RSAPublicKey):
+                key.verify(signature, data, padding.PKCS1v15(), hashes.SHA256())
+            else:
+                assert isinstance(key, ec.EllipticCurvePublicKey)
+                key.verify(signature, data, ec.ECDSA(hashes.SHA256()))
+        except InvalidSignature:
+            raise Denied("the signature is not that of the card, for this sign-in") from None
+
+
+class Cards:
+    """Reads its files at each use, so every method blocks. Each raises Away if one of them is of no use."""
+
+    def __init__(self, table: str, settings: CardSettings) -> None:
+        self.table = table
+        self._settings = settings
+
+    def choose(self, name: str, pems: Sequence[str]) -> tuple[int, Card]:
+        """Which of the certificates on a card is good for a person. Raises Denied with the reason of each."""
+        try:
+            certificates = [x509.load_pem_x509_certificate(one.encode()) for one in pems]
+        except _UNREADABLE as error:
+            raise Denied("a certificate on the card cannot be read") from error
+        reasons = []
+        for number, certificate in enumerate(certificates):
+            try:
+                self._require_own(name, certificate)
+                self._require_unrevoked(self._chain(certificate, certificates))
+                return number, Card(certificate)
+            except (Denied, *_UNREADABLE) as error:
+                reasons.append(f"certificate {number + 1}: {error}")
+        raise Denied("; ".join(reasons))
+
+    def revoked(self, cards: Sequence[str]) -> set[str]:
+        """Those of these `Card.id` that the CRL has by now."""
+        crls = {crl.issuer.rfc4514_string(): crl for crl in self._crls()}
+
+        def listed(serial: str, _: str, issuer: str) -> bool:
+            return issuer in crls and crls[issuer].get_revoked_certificate_by_serial_number(int(serial, 16)) is not None
+
+        return {card for card in cards if listed(*card.partition(" "))}
+
+    def check(self) -> None:
+        """See that people can sign in."""
+        self._authorities()
+        for crl in self._crls():
+            self._require_current(crl)
+
+    def _require_own(self, name: str, certificate: x509.Certificate) -> None:
+        domain, key = self._settings.domain, certificate.public_key()
+        wanted = f"{name}@{domain}".lower() if domain else name
+        if wanted not in [one.lower() for one in self._names(certificate) if one.isascii()]:
+            raise Denied(f"it is not of {wanted} (by {'mail or principal name' if domain else self._settings.name})")
+        usage, purposes = _extension(certificate, x509.KeyUsage), _extension(certificate, x509.ExtendedKeyUsage)
+        if (usage and not usage.digital_signature) or (purposes and not any(one in purposes for one in _USAGES)):
+            raise Denied("it is not meant for signing in")
+        if (constraints := _extension(certificate, x509.BasicConstraints)) and constraints.ca:
+            raise Denied("it is that of a CA")
+        least = {rsa.RSAPublicKey: RSA_BITS, ec.EllipticCurvePublicKey: 256}
+        if not any(isinstance(key, kind) and getattr(key, "key_size", 0) >= bits for kind, bits in least.items()):
+            raise Denied(f"its key must be EC of 256 bits or RSA of {RSA_BITS}, or longer")
+
+    def _names(self, certificate: x509.Certificate) -> Iterator[str]:
+        if self._settings.domain is None:
+            oid = NameOID.COMMON_NAME if self._settings.name == "CN" else NameOID.USER_ID
+            # The last is the most specific: in Active Directory everybody has CN=Users too.
+            yield from (str(one.value) for one in certificate.subject.get_attributes_for_oid(oid)[-1:])
+        elif (names := _extension(certificate, x509.SubjectAlternativeName)) is not None:
+            yield from names.get_values_for_type(x509.RFC822Name)
+            for one in names.get_values_for_type(x509.OtherName):
+                if one.type_id == _PRINCIPAL_NAME and one.value[:2] == bytes((12, min(len(one.value) - 2, 127))):
+                    yield one.value[2:].decode(errors="replace")  # a UTF8String in DER
+
+    def _chain(self, certificate: x509.Certificate, others: Sequence[x509.Certificate]) -> list[x509.Certificate]:
+        if not certificate.not_valid_before_utc <= _now() < certificate.not_valid_after_utc:
+            times = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+            raise Denied("it is good from {:%Y-%m-%d} to {:%Y-%m-%d} only".format(*times))
+        # The rules of the web's CAs would refuse most cards; what matters of extensions is looked at here.
+        anything = verification.ExtensionPolicy.permit_all()
+        authority = anything.require_present(x509.BasicConstraints, verification.Criticality.AGNOSTIC, None)
+        policy = verification.PolicyBuilder().store(verification.Store(self._authorities()))
+        verifier = policy.extension_policies(ca_policy=authority, ee_policy=anything).build_client_verifier()
+        try:
+            return verifier.verify(certificate, list(others)).chain
+        except verification.VerificationError as error:
+            raise Denied(f"it is of no CA in [{self.table}] ca ({str(error)[:200]})") from error
+
+    def _require_unrevoked(self, chain: Sequence[x509.Certificate]) -> None:
+        """The CA of the card must have a list; of those above it one counts if it is there."""
+        if self._settings.crl is None:
+            return
+        crls = self._crls()
+        for certificate, issuer in itertools.pairwise(chain):
+            own = [one for one in crls if one.issuer == issuer.subject and one.is_signature_valid(issuer.public_key())]  # type: ignore[arg-type]
+            if not own and certificate is chain[0]:
+                raise Away(f"{self._settings.crl} has no list that {issuer.subject.rfc4514_string()} has signed")
+            for crl in own:
+                if crl.get_revoked_certificate_by_serial_number(certificate.serial_number) is not None:
+                    raise Denied("it is revoked")
+                self._require_current(crl)
+
+    def _require_current(self, crl: x509.CertificateRevocationList) -> None:
+        if (ends := crl.next_update_utc) is not None and ends < _now():
+            raise Away(f"a list in {self._settings.crl} ended on {ends:%Y-%m-%d %H:%M} UTC; fetch the new one")
+
+    def _authorities(self) -> list[x509.Certificate]:
+        try:
+            return x509.load_pem_x509_certificates(content(self._settings.ca))
+        except _UNREADABLE as error:
+            raise Away(f"{self._settings.ca} holds no certificate in PEM") from error
+
+    def _crls(self) -> list[x509.CertificateRevocationList]:
+        if self._settings.crl is None:
+            return []
+        found = content(self._settings.crl)
+        try:
+            return [x509.load_pem_x509_crl(one) for one in _PEM_CRL.findall(found)] or [x509.load_der_x509_crl(found)]
+        except _UNREADABLE as error:
+            raise Away(f"{self._settings.crl} holds no CRL, in PEM or DER") from error
+
+
+def _extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
+    return next((one.value for one in certificate.extensions if isinstance(one.value, kind)), None)
+
+
+def _now() -> datetime.datetime:
+    return datetime.datetime.now(datetime.UTC)

@@ -1,0 +1,208 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""An LDAP directory (RFC 4511) over TLS: find the person, read the groups, try the password by a bind (RFC 4513).
+
+Filters are objects, never text, so no name can change what is searched for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from collections.abc import AsyncIterator, Sequence
+
+import sansldap
+from sansldap import FilterEquality, FilterOr, LDAPFilter, SearchResultEntry, SearchScope
+from sansldap import LDAPResultCode as Code
+
+from odyssey.security.login.directory import (
+    MOST_GROUPS,
+    Away,
+    Denied,
+    Directory,
+    Person,
+    Unknown,
+    blocking,
+    content,
+    groups_of,
+)
+from odyssey.security.login.settings import LdapSettings
+from rdmp.endpoints import Endpoint
+from rdmp.settings import ConfigError
+
+MOST_BYTES = 4 * 2**20
+"""Of all answers on one connection."""
+NESTING = 8
+"""So deep groups may stand in groups."""
+_DISABLED = {
+    "userAccountControl": lambda value: value.isdigit() and int(value) & 2,  # Active Directory: ACCOUNTDISABLE
+    "nsAccountLock": lambda value: value.lower() == b"true",  # 389 Directory Server, FreeIPA
+    # OpenLDAP: locked by an administrator. A lock after wrong passwords is left out, for anybody can cause one.
+    "pwdAccountLockedTime": lambda value: value.startswith(b"00000101"),
+}
+_BUSY = (Code.BUSY, Code.UNAVAILABLE, Code.OTHER, Code.OPERATIONS_ERROR)
+
+
+class _Connection:
+    """One request at a time. Each method raises Away, OSError."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+        self._protocol = sansldap.LDAPClient()
+        self._received = 0
+
+    async def bind(self, dn: str, password: str) -> sansldap.LDAPResult:
+        self._protocol.bind_simple(dn, password)
+        return (await self._answer(sansldap.BindResponse))[0]
+
+    async def search(
+        self, base: str, wanted: LDAPFilter | None, attributes: Sequence[str], most: int = 1,
+        scope: SearchScope = SearchScope.SUBTREE,
+    ) -> list[SearchResultEntry]:  # fmt: skip
+        """The entries; raises Denied for more than `most`. References to other servers are not followed."""
+        self._protocol.search_request(base, scope, size_limit=most, filter=wanted, attributes=list(attributes))
+        result, entries = await self._answer(sansldap.SearchResultDone)
+        if result.result_code == Code.SIZE_LIMIT_EXCEEDED or len(entries) > most:
+            raise Denied(f"more than {len(entries)} entries below {base} match")
+        if result.result_code != Code.SUCCESS:
+            raise Away(f"{base} cannot be searched ({_told(result)}); is it there, and may bind_dn read it?")
+        return entries
+
+    async def _answer(
+        self, last: type[sansldap.BindResponse | sansldap.SearchResultDone]
+    ) -> tuple[sansldap.LDAPResult, list[SearchResultEntry]]:
+        self._writer.write(self._protocol.data_to_send())
+        entries: list[SearchResultEntry] = []
+        while data := await self._reader.read(2**16):
+            self._received += len(data)
+            if self._received > MOST_BYTES:
+                raise Away(f"it answers with more than {MOST_BYTES} bytes")
+            try:
+                messages = self._protocol.receive(data)
+            except Exception as error:  # the library raises whatever its parser meets
+                raise Away(f"its answer is no LDAP: {error}") from error
+            for message in messages:
+                if isinstance(message, last):
+                    return message.result, entries
+                if isinstance(message, SearchResultEntry):
+                    entries.append(message)
+        raise Away("it closed the connection")
+
+
+class Ldap(Directory):
+    """No connection is kept: one would only be found dead when somebody needs it."""
+
+    kind = "ldap"
+
+    def __init__(self, table: str, settings: LdapSettings) -> None:
+        """Raises ConfigError."""
+        super().__init__(table, settings.urls, settings.timeout)
+        self.settings = settings
+        if (settings.bind_dn is None) != (settings.password_file is None):
+            raise ConfigError(f"[{table}] bind_dn and password_file go together; without both it searches anonymously")
+        try:
+            self._filter = LDAPFilter.from_string(settings.filter) if settings.filter else None
+        except ValueError as error:
+            raise ConfigError(f"[{table}] filter: found {settings.filter!r}, no LDAP filter: {error}") from error
+
+    async def look_up(self, name: str) -> Person:
+        async def ask(server: Endpoint) -> Person:
+            async with self._searching(server) as connection:
+                entry, spelled = await self._entry(connection, name)
+                return Person(await self._groups(connection, entry, spelled), self.kind, entry)
+
+        return await self._first(ask)
+
+    async def authenticate(self, person: Person, password: str) -> None:
+        """Raise Denied unless the password is that of somebody who was looked up, or Away."""
+        assert password and person.dn, "a bind without either succeeds, as nobody (RFC 4513, 5.1)"
+
+        async def ask(server: Endpoint) -> None:
+            async with self._connected(server) as connection:
+                result = await connection.bind(person.dn, password)
+            if result.result_code in _BUSY:
+                raise Away(f"it cannot try a password now ({_told(result)})")
+            if result.result_code != Code.SUCCESS:
+                raise Denied(f"LDAP refuses the password ({_told(result)})")
+
+        await self._first(ask)
+
+    async def check(self) -> None:
+        async def ask(server: Endpoint) -> None:
+            async with self._searching(server) as connection:
+                for base in (self.settings.people, self.settings.groups):
+                    await connection.search(base, None, ["1.1"], scope=SearchScope.BASE)
+
+        await asyncio.gather(*(self._first(ask, [server]) for server in self.servers), return_exceptions=True)
+
+    async def _entry(self, connection: _Connection, name: str) -> tuple[str, bytes]:
+        """The DN of a person who may sign in, and the name as the directory spells it."""
+        attribute, people = self.settings.name, self.settings.people
+        found = await connection.search(people, FilterEquality(attribute, name.encode()), [attribute, *_DISABLED])
+        spelled = [value for entry in found for value in _values(entry, attribute) if value.lower() == name.encode()]
+        if not spelled or not found[0].object_name:
+            raise Unknown(f"LDAP has nobody with {attribute}={name} below {people}")
+        (entry,) = found
+        if marks := [mark for mark, says in _DISABLED.items() if any(map(says, _values(entry, mark)))]:
+            raise Denied(f"the account is disabled in LDAP ({marks[0]})")
+        dn = entry.object_name
+        if self._filter is not None and not await connection.search(dn, self._filter, ["1.1"], scope=SearchScope.BASE):
+            raise Denied(f"{dn} does not match [{self.table}] filter")
+        return dn, spelled[0]
+
+    async def _groups(self, connection: _Connection, dn: str, name: bytes) -> tuple[str, ...]:
+        """Those of RFC 4519 and of RFC 2307 that have the person, and the groups that have these."""
+        groups: dict[str, list[bytes]] = {}
+        members, wanted = [dn], [FilterEquality("memberUid", name)]
+        for _ in range(NESTING):
+            wanted += [FilterEquality(kind, one.encode()) for one in members for kind in ("member", "uniqueMember")]
+            found = await connection.search(self.settings.groups, FilterOr(list(wanted)), ["cn"], MOST_GROUPS)
+            members, wanted = [one.object_name for one in found if one.object_name not in groups], []
+            groups |= {one.object_name: _values(one, "cn") for one in found}
+            if not members:
+                break
+        return groups_of(name for names in groups.values() for name in names)
+
+    @contextlib.asynccontextmanager
+    async def _searching(self, server: Endpoint) -> AsyncIterator[_Connection]:
+        dn, file = self.settings.bind_dn, self.settings.password_file
+        password = (await blocking(lambda: content(file, secret=True))).decode(errors="replace") if file else ""
+        async with self._connected(server) as connection:
+            if dn is not None and (result := await connection.bind(dn, password)).result_code != Code.SUCCESS:
+                raise Away(f"it refuses bind_dn {dn} with the password in {file} ({_told(result)})")
+            yield connection
+
+    @contextlib.asynccontextmanager
+    async def _connected(self, server: Endpoint) -> AsyncIterator[_Connection]:
+        context = await blocking(self._context)
+        plain = await blocking(lambda: socket.create_connection((server.host, server.port), self._timeout))
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        try:
+            reader, writer = await asyncio.open_connection(sock=plain, ssl=context, server_hostname=server.host)
+        except ssl.SSLCertVerificationError as error:
+            remedy = f"[{self.table}] ca must hold its CA, and urls name it as its certificate does"
+            raise Away(f"its certificate is not trusted: {error.verify_message.rstrip('.')}; {remedy}") from error
+        except (ssl.SSLError, ConnectionResetError) as error:
+            raise Away(f"it speaks no TLS 1.2 or later at this port: {str(error) or 'it hung up'}") from error
+        try:
+            yield _Connection(reader, writer)
+        finally:
+            writer.transport.abort()
+
+    def _context(self) -> ssl.SSLContext:
+        ca = self.settings.ca
+        try:
+            return ssl.create_default_context(cadata=content(ca).decode("ascii", errors="ignore") if ca else None)
+        except (ssl.SSLError, ValueError) as error:
+            raise Away(f"{ca} holds no certificate in PEM") from error
+
+
+def _values(entry: SearchResultEntry, name: str) -> list[bytes]:
+    return [value for one in entry.attributes if one.name.lower() == name.lower() for value in one.values]
+
+
+def _told(result: sansldap.LDAPResult) -> str:
+    said = result.diagnostics_message.strip("\0 \n")[:200]
+    return result.result_code.name.lower().replace("_", " ") + (f": {said}" if said else "")

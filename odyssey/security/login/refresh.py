@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Asks the directories again about everybody who is signed in. One that gives no answer changes nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import logging
+import random
+from collections import defaultdict
+
+from odyssey.security.login.directory import Away, Denied, blocking
+from odyssey.security.login.realm import Realms
+from odyssey.security.sessions import Session, Sessions
+from odyssey.state.store import StoreError
+from rdmp.hub import Hub
+
+AT_ONCE = 8
+"""People about whom one directory is asked at the same time."""
+RETRY_SECONDS = 15.0
+"""Until the next round, while something is wrong."""
+SAVE_SECONDS = 10.0
+_log = logging.getLogger(__name__)
+
+
+class Refresher:
+    """What it hears counts at once, and is stored afterwards: a store that is away keeps nobody's rights alive."""
+
+    def __init__(self, realms: Realms, sessions: Sessions, hub: Hub, seconds: float) -> None:
+        """A round begins every so many `seconds`, and at once after a start or a takeover."""
+        self._realms = realms
+        self._sessions = sessions
+        self._hub = hub
+        self._seconds = seconds
+
+    async def run(self) -> None:
+        """Loop until cancelled."""
+        loop = asyncio.get_running_loop()
+        while True:
+            began, well = loop.time(), False
+            try:
+                await self.once()
+                well = not any(self._realms.alarms())
+            except (StoreError, TimeoutError) as error:
+                _log.warning("what the directories said counts, and is stored later: %r", error)
+            except Exception:  # the loop must outlive whatever one round meets
+                _log.exception("reading the groups again failed")
+            await asyncio.sleep(began + (self._seconds if well else min(self._seconds, RETRY_SECONDS)) - loop.time())
+
+    async def once(self) -> None:
+        """One round. Raises StoreError, TimeoutError."""
+        people: dict[tuple[str, str], dict[str, list[Session]]] = defaultdict(lambda: defaultdict(list))
+        cards: dict[str, list[Session]] = defaultdict(list)
+        for one in self._sessions.current():
+            name, _, realm = one.subject.partition("/")[2].partition("@")
+            if one.directory:
+                people[realm, one.directory][name].append(one)
+            if one.card:
+                cards[realm].append(one)
+        await asyncio.gather(
+            self._realms.check(), *(self._people(*where, names) for where, names in people.items()),
+            *(self._cards(realm, sessions) for realm, sessions in cards.items()),
+        )  # fmt: skip
+        async with asyncio.timeout(SAVE_SECONDS):
+            await self._sessions.save(self._hub.identity.subject)
+
+    async def _people(self, realm: str, kind: str, people: dict[str, list[Session]]) -> None:
+        left = random.sample(list(people), len(people))  # so that nobody is always behind one whose question fails
+
+        async def ask() -> None:
+            with contextlib.suppress(Away):
+                while left:
+                    name = left.pop()
+                    try:
+                        if realm not in self._realms.all:
+                            raise Denied("its realm is no longer configured")
+                        self._sessions.regroup(people[name], (await self._realms.all[realm].look_up(kind, name)).groups)
+                    except Denied as error:
+                        self._sessions.void(people[name], str(error))
+
+        await asyncio.gather(*(ask() for _ in range(AT_ONCE)))
+
+    async def _cards(self, realm: str, sessions: list[Session]) -> None:
+        cards = self._realms.all[realm].cards if realm in self._realms.all else None
+        if cards is None:
+            return self._sessions.void(sessions, "cards are no longer configured")
+        with contextlib.suppress(Away):
+            revoked = await blocking(functools.partial(cards.revoked, [one.card for one in sessions]))
+            self._sessions.void([one for one in sessions if one.card in revoked], "its card was revoked")

@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Signing in by a card: SoftHSM behind odysseyctl, and certificates and signatures that must not count."""
+
+from __future__ import annotations
+
+import base64
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from odyssey.security.login.card import to_be_signed
+from rdmp import keys
+from rdmp.enrolment import Refused
+from rdmp.tls import TlsFiles
+from tests.directories import CardIssuer, Key, Slapd, card
+from tests.integration.people import Site, running
+from tests.softhsm import MODULE, PIN
+from tests.waiting import until
+
+ENDED = "session_ended"
+FOR_MAIL = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.EMAIL_PROTECTION])
+
+
+@pytest.fixture
+def issuer(tmp_path: Path) -> CardIssuer:
+    return CardIssuer(tmp_path / "cards")
+
+
+@pytest.fixture
+async def site(issuer: CardIssuer) -> AsyncIterator[Site]:
+    async with running(card=issuer.table()) as whole:
+        yield whole
+
+
+def signature(key: Key, name: str, nonce: str, csr: str) -> str:
+    assert isinstance(key, ec.EllipticCurvePrivateKey)
+    return base64.b64encode(key.sign(to_be_signed(name, nonce, csr), ec.ECDSA(hashes.SHA256()))).decode()
+
+
+async def enter(site: Site, name: str, certificate: x509.Certificate, key: Key, *more: x509.Certificate) -> TlsFiles:
+    nonce = (await site.say("begin", name=name, certificates=[keys.pem(one) for one in (certificate, *more)]))["nonce"]
+    csr = keys.request(own := keys.new_key())
+    said = await site.say("finish", name=name, nonce=nonce, csr=csr, signature=signature(key, name, nonce, csr))
+    return site.installed(name, own, said)
+
+
+@pytest.mark.parametrize("kind", ["P-256", "P-384", "RSA"])
+async def test_odysseyctl_finds_the_right_key_on_a_card(site: Site, issuer: CardIssuer, kind: str) -> None:
+    curve = ec.SECP256R1() if kind == "P-256" else ec.SECP384R1()
+    key = rsa.generate_private_key(65537, 2048) if kind == "RSA" else ec.generate_private_key(curve)
+    token = card(site.folder / "card", issuer.issue("CN=dana", None, FOR_MAIL), issuer.issue("CN=Dana", key))
+    login = ("login", "dana", "--card", "--module", str(MODULE), *site.first_time)
+    code, out = await site.ctl(*login, typed=f"{PIN}\n", **token.environment)
+    assert code == 0 and "user/dana" in out, out
+    assert (await site.ctl("login", "--card", typed="0000\n", **token.environment))[1].count("the PIN is wrong") == 1
+    assert "it is not of erik" in (await site.ctl("login", "erik", "--card", **token.environment))[1]
+    with token.pulled():
+        assert "plug it in" in (await site.ctl("login", "--card", **token.environment))[1]
+        assert (await site.ctl("whoami"))[0] == 0
+
+
+async def test_certificates_that_do_not_count(site: Site, issuer: CardIssuer, tmp_path: Path) -> None:
+    lost = issuer.issue("CN=dana")
+    issuer.revoke(lost[0])
+    wrong = [
+        ("is not of dana", issuer.issue("CN=erik")), ("is not of dana", issuer.issue("CN=erik,CN=dana")),
+        ("of no CA", CardIssuer(tmp_path / "namesake").issue("CN=dana")), ("revoked", lost),
+        ("is good from", issuer.issue("CN=dana", days=-1)), ("not meant for", issuer.issue("CN=dana", None, FOR_MAIL)),
+        ("that of a CA", issuer.issue("CN=dana", None, x509.BasicConstraints(True, None))),
+        ("its key must be", issuer.issue("CN=dana", rsa.generate_private_key(65537, 1024))),
+        ("not accepted", (issuer.issue("CN=dana")[0], keys.new_key())),
+    ]  # fmt: skip
+    for told, pair in wrong:
+        with pytest.raises(Refused, match=told):
+            await enter(site, "dana", *pair)
+    assert "--card" in await site.turned_away("dana")
+    assert len(await site.records(len(wrong) + 1, on="user/dana", result="refused")) == len(wrong) + 1
+
+
+async def test_a_card_cannot_be_a_ca(site: Site, issuer: CardIssuer, tmp_path: Path) -> None:
+    thief = CardIssuer(tmp_path / "thief", "erik")
+    own, _ = issuer.issue("CN=erik", thief.key)
+    with pytest.raises(Refused, match="of no CA"):
+        await enter(site, "dana", *thief.issue("CN=dana"), own)
+
+
+async def test_a_signature_counts_once_and_for_its_own_request(site: Site, issuer: CardIssuer) -> None:
+    certificate, key = issuer.issue("CN=dana")
+    hers, his = keys.request(keys.new_key()), keys.request(keys.new_key())
+    nonces = [(await site.say("begin", name="dana", certificates=[keys.pem(certificate)]))["nonce"] for _ in range(4)]
+    heard, relayed = (signature(key, "dana", nonce, hers) for nonce in nonces[:2])
+    await site.say("finish", name="dana", nonce=nonces[0], csr=hers, signature=heard)
+    for nonce, csr, signed in zip(nonces, (hers, his, hers, hers), (heard, relayed, heard, ""), strict=True):
+        with pytest.raises(Refused):
+            await site.say("finish", name="dana", nonce=nonce, csr=csr, signature=signed)
+
+
+async def test_a_chain_leads_to_the_root_and_a_name_may_be_a_mail_address(issuer: CardIssuer, tmp_path: Path) -> None:
+    below = CardIssuer(tmp_path / "below", "Issuing CA", issuer)
+    upn = x509.OtherName(x509.ObjectIdentifier("1.3.6.1.4.1.311.20.2.3"), b"\x0c\x10Erik@example.org")
+    names = x509.SubjectAlternativeName([x509.RFC822Name("dana@example.org"), x509.RFC822Name("finn@evil.org"), upn])
+    pair = below.issue("CN=finn", None, names, days=0.1)
+    async with running(card={"ca": str(issuer.ca), "crl": str(below.crl), "domain": "example.org"}) as site:
+        for name in ("dana", "erik"):
+            assert (await enter(site, name, *pair, below.certificate)).certificate().ends < time.time() + 0.1 * 86400
+        with pytest.raises(Refused, match="not of finn@example"):
+            await enter(site, "finn", *pair, below.certificate)
+
+
+async def test_a_lost_card_ends_its_session_and_an_old_list_only_new_ones(site: Site, issuer: CardIssuer) -> None:
+    lost, kept = issuer.issue("CN=dana"), issuer.issue("CN=dana")
+    thief, dana = await enter(site, "dana", *lost), await enter(site, "dana", *kept)
+    issuer.revoke(lost[0], days=-1)
+    await site.becomes(thief, ENDED)
+    assert "fetch the new one" in (await until(lambda: site.alarms("directory")))[0]["text"]
+    with pytest.raises(Refused, match="cannot be asked"):
+        await enter(site, "dana", *kept)
+    assert await site.refusal(dana) == "forbidden"
+
+
+async def test_the_card_of_somebody_who_left_counts_no_more(issuer: CardIssuer, tmp_path: Path) -> None:
+    with Slapd(tmp_path / "ldap") as slapd:
+        async with running(card=issuer.table(), ldap=slapd.table()) as site:
+            alice = await enter(site, "alice", *(pair := issuer.issue("CN=alice")))
+            assert await site.refusal(alice) is None
+            slapd.dismiss("alice")
+            await site.becomes(alice, ENDED)
+            with pytest.raises(Refused, match="may not sign in"):
+                await enter(site, "alice", *pair)

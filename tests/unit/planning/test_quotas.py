@@ -1,0 +1,94 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Quotas: what is refused, what a full one does not hold up, and the ways around it that there are not."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from odyssey.model.quota import Amount, charged
+from odyssey.model.revisions import DONE
+from odyssey.planning.goals import RunGoal, ScaleGoal, StartGoal, WithdrawGoal, plan
+from odyssey.planning.steps import Plan, PlanRefused
+from tests.unit.deciding.cluster import Cluster
+from tests.unit.deciding.test_scaling import APP, CPU, Loaded, scaling
+from tests.unit.planning.wishes import add_nodes, apply_platform, scale_network, set_inventory
+from tests.unit.planning.worlds import Json, World, inventory, network, platform, refusal, running
+
+
+def shop(app: int = 3, db: int = 1, **more: Any) -> Json:
+    """Each node has 0.5 cpus and 128 MiB."""
+    return platform({"app": network(1, count=app, standby=1, **more), "db": network(2, count=db)})
+
+
+def limit(world: World, name: str = "shop", **quota: float) -> Plan:
+    return world.wish(set_inventory({**inventory(), "quotas": {name: quota}}))
+
+
+@pytest.mark.parametrize(("quota", "found", "most"), [
+    ({"nodes": 6}, "7 nodes", "6 nodes"), ({"cpus": 3}, "3.5 cpus", "3 cpus"),
+    ({"memoryMiB": 800}, "896 MiB", "800 MiB"),
+])  # fmt: skip
+def test_each_limit_refuses_each_way_to_grow_with_numbers(quota: Json, found: str, most: str) -> None:
+    limit(world := running(shop()), **quota)
+    for wish in (scale_network("shop", "app", 5), add_nodes("shop", "db", 2), apply_platform(shop(4, 2))):
+        assert f"found {found} for shop, expected at most {most}" in refusal(world, wish)["$.quota"]
+    world.wish(scale_network("shop", "app", 4))
+    assert charged(world.state, "shop") == Amount(6, 3000, 768)
+
+
+def test_the_star_is_for_each_platform_that_is_not_named() -> None:
+    world = World()
+    world.wish(set_inventory({**inventory(), "quotas": {"*": {"nodes": 1}, "shop": {}}}))
+    world.wish(apply_platform(shop()))
+    assert "$.quota" in refusal(world, apply_platform(platform({"web": network(3, count=2)}, "blog")))
+
+
+def test_an_update_to_larger_nodes_is_refused_before_it_begins() -> None:
+    limit(world := running(shop()), memoryMiB=1000)
+    assert "1152 MiB" in refusal(world, apply_platform(shop(resources={"cpus": 0.5, "memoryMiB": 256})))["$.quota"]
+
+
+@pytest.mark.parametrize("most", [5, 2])
+def test_a_quota_that_is_full_or_was_lowered_holds_up_no_update_and_no_shrinking(most: int) -> None:
+    made = limit(world := running(shop()), nodes=most)
+    assert made.changes[0].detail == f"quota of shop: {most} nodes"
+    assert any("it keeps them" in note for note in made.notes) == (most < 5)
+    world.wish(apply_platform(shop(environment={"LOG": "debug"}, tasks={"migrate": {"command": ["true"]}})))
+    (cluster := Cluster(world)).settle()
+    assert cluster.revisions() == {2} and world.state.rollout(APP).state == DONE and cluster.least == 3
+    world.wish(apply_platform(shop(2, 2, environment={"LOG": "debug"}, tasks={"migrate": {"command": ["true"]}})))
+    world.wish(scale_network("shop", "app", 0))
+
+
+def test_only_one_node_of_a_network_is_free_and_none_for_a_command() -> None:
+    limit(world := running(shop()), nodes=5)
+    with pytest.raises(PlanRefused, match="quota"):
+        plan(world.state, RunGoal("shop", "app", "shop-app-run-1", 60))
+    world.reach(StartGoal("shop", "app", ("shop-app-7",), "surge", 1))
+    with pytest.raises(PlanRefused, match="quota"):
+        plan(world.state, StartGoal("shop", "app", ("shop-app-8",), "surge", 1))
+
+
+def test_nodes_that_drain_are_charged() -> None:
+    limit(world := running(shop()), nodes=5)
+    world.carry_out(plan(world.state, ScaleGoal("shop", "app", 0)).steps[0])
+    assert len(world.state.draining(APP)) == 3 and "$.quota" in refusal(world, scale_network("shop", "db", 4))
+    world.reach(WithdrawGoal("shop", "db", ("shop-db-1",), "ill"))
+
+
+def test_two_calls_at_once_do_not_get_the_same_room() -> None:
+    limit(world := running(shop()), nodes=6)
+    first = plan(world.state, ScaleGoal("shop", "app", 4))
+    with pytest.raises(PlanRefused, match="quota"):
+        plan(world.state.expecting(first.placements()), ScaleGoal("shop", "db", 2))
+
+
+def test_thresholds_grow_a_network_up_to_the_quota_and_say_so() -> None:
+    loaded = Loaded(scaling(CPU))
+    assert any("cannot reach scale.max" in note for note in limit(loaded.world, nodes=4).notes)
+    loaded.cpu = 800
+    assert loaded.go(60) == 3 and loaded.standings[APP].limit == "the quota of shop is 4 nodes"
+    limit(loaded.world, nodes=6)
+    assert loaded.go(60) == 5
