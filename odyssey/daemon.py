@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from odyssey.api.export import Export
+from odyssey.api.people import role_alarms
 from odyssey.config import Config
 from odyssey.holder import holder
 from odyssey.importing import import_file
@@ -59,9 +60,9 @@ def main() -> None:
 
 async def _examine(config: Config) -> list[Finding]:
     """What only odysseyd needs; no token and no database is asked. Raises ConfigError."""
-    roles_of(config)
+    roles = [Finding("warning", "roles", one.text, one.remedy) for one in role_alarms(roles_of(config))]
     make_store(config)
-    return [*_of_ca(config), *await _of_directories(config)]
+    return [*_of_ca(config), *roles, *await _of_directories(config)]
 
 
 async def _of_directories(config: Config) -> list[Finding]:

@@ -205,11 +205,13 @@ class Leader:
             self.api, self.hub, self.sessions, self.revocations, self.audit.recorder, self.config.limits,
             lambda: self.issuer.trust.urgent,
         )  # fmt: skip
-        people = People(self.roles, self.sessions, self.realms, self.api.services)
+        people = People(self.roles, self.sessions, self.realms, self.view, self.api.services)
         self.hub.gate.checks.append(people.check)  # before the one of sessions, which gives the groups of now
         self.alarms.sources += [people.alarms, self.realms.alarms]
         self.works.append(Refresher(self.realms, self.sessions, self.hub, self.config.login.refresh).run)
-        access = Access(self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store), web.void)
+        access = Access(
+            self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store), web.void, self.halt
+        )
         self.parts += [access, web, people]
         self.works += [access.notices.run, lambda: self.sessions.sweep(self.hub.identity.subject)]
 

@@ -297,12 +297,14 @@ class CardIssuer:
             builder = builder.add_extension(one, critical=isinstance(one, x509.BasicConstraints))
         return builder.sign(self.key, hashes.SHA256())
 
-    def revoke(self, *certificates: x509.Certificate, days: float = 7) -> None:
+    def revoke(self, *certificates: x509.Certificate, days: float = 7, delta: bool = False) -> None:
         """Write the CRL, with these alone."""
         listed = [x509.RevokedCertificateBuilder(one.serial_number, _in(0)).build() for one in certificates]
         crl = x509.CertificateRevocationListBuilder(self._name, _in(-30), _in(days), [], listed)
+        crl = crl.add_extension(x509.DeltaCRLIndicator(1), critical=True) if delta else crl
+        form = serialization.Encoding.PEM if delta or not listed else serialization.Encoding.DER
         draft = self.crl.with_suffix(".new")
-        draft.write_bytes(crl.sign(self.key, hashes.SHA256()).public_bytes(serialization.Encoding.DER))
+        draft.write_bytes(crl.sign(self.key, hashes.SHA256()).public_bytes(form))
         draft.replace(self.crl)
 
 

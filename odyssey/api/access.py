@@ -8,8 +8,10 @@ import time
 from collections.abc import Callable
 
 from odyssey.api.method import Answer, Asked, answers
+from odyssey.orchestrator.halt import Halt
 from odyssey.security.revocation import Notices, Revocations
-from odyssey.security.sessions import Sessions
+from odyssey.security.sessions import SAVE_SECONDS, Session, Sessions
+from odyssey.state.store import StoreError
 from odyssey.state.tokens import TokenStore
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
@@ -36,9 +38,10 @@ class Access:
 
     def __init__(
         self, hub: Hub, view: StateView, revocations: Revocations, sessions: Sessions, tokens: TokenStore,
-        void_links: Callable[[str], None],
+        void_links: Callable[[str], None], halt: Halt,
     ) -> None:  # fmt: skip
         self._void_links = void_links
+        self._halt = halt
         self._hub = hub
         self._view = view
         self._revocations = revocations
@@ -63,7 +66,10 @@ class Access:
         seen = [one for one in shown if one is not None and one.identity.subject == subject]
         steps = self._revocations.revoking(subject, seen, by, asked.params.get("reason", ""))
         rest_of_second = 1 - time.time() % 1
-        sessions = await self._sessions.end(lambda one: one.subject == subject, by, steps)
+        try:
+            sessions = await self._sessions.end(lambda one: one.subject == subject, by, steps)
+        except StoreError as error:
+            raise RpcError("store_failed", f"{error}; then revoke again") from error
         await self._revocations.load()
         self._hub.changed()
         connections, untold = 0, list[str]()
@@ -112,7 +118,7 @@ class Access:
         """Who is signed in."""
         return {"sessions": [one.to_json() for one in self._sessions.current()]}
 
-    @answers("session.end", effect="writes")
+    @answers("session.end")
     async def end(self, asked: Asked) -> Answer:
         """End the `session` whose id begins so, or all of a subject."""
         name, current = asked.params["session"], self._sessions.current()
@@ -121,20 +127,31 @@ class Access:
         if not found or (len(found) > 1 and "/" not in name):
             hint = similar(name, {one.subject for one in current}) or "; odysseyctl session ls"
             raise RpcError("refused", f"nothing was ended: {name} names {plural(len(found), 'session')}{hint}")
-        ids = {one.id for one in found}
-        ended = await self._sessions.end(lambda one: one.id in ids, asked.peer.subject)
+        ended = await self._end(found, asked.peer.subject)
         if found[0].subject != asked.peer.subject:  # as in `revoke`
             self._hub.review()
         return {"sessions": [one.to_json() for one in ended]}
 
-    @answers("login.end", "itself", effect="writes")
+    @answers("login.end", "itself")
     async def sign_out(self, asked: Asked) -> Answer:
         """End the caller's own session with those of its browsers, or `all` that the person has."""
         peer = asked.peer
         if peer.role != "user" or peer.certificate is None:
             raise RpcError("forbidden", f"{peer.subject} has not signed in by `odysseyctl login`")
         serial, every = peer.certificate.serial, asked.params.get("all", False)
-        ended = await self._sessions.end(
-            lambda one: one.subject == peer.subject and (every or one.id == serial), peer.subject
-        )
+        own = (one for one in self._sessions.current() if one.subject == peer.subject)
+        ended = await self._end([one for one in own if every or one.id == serial], peer.subject)
         return {"sessions": [one.to_json() for one in ended]}
+
+    async def _end(self, sessions: list[Session], by: str) -> list[Session]:
+        """A thief must not stay in because a disk is full: what cannot be stored counts all the same."""
+        ids = {one.id for one in sessions}
+        try:
+            self._halt.check_store()
+            async with asyncio.timeout(SAVE_SECONDS):
+                return await self._sessions.end(lambda one: one.id in ids, by)
+        except (RpcError, StoreError, TimeoutError) as error:
+            self._sessions.void(sessions, f"ended by {by}")
+            why = str(error).removeprefix("nothing was done: ") or "the store does not answer"
+            text = f"it is ended, and not stored yet: end it again if odysseyd stops before the store is back ({why})"
+            raise RpcError("store_failed", text) from error

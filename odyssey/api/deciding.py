@@ -58,11 +58,12 @@ class Deciding:
             "network": key, "phase": "retired", "waits": self._decider.waits.get(key),
         }  # fmt: skip
 
-    @answers("rollout.list")
-    async def rollouts(self, _: Asked) -> Answer:
+    @answers("rollout.list", "platform")
+    async def rollouts(self, asked: Asked) -> Answer:
         """How far each network has come, without the revisions."""
         state, waits = self._decider.state(), self._decider.waits
-        return {"rollouts": [{**rollout_of(state, key), "waits": waits.get(key)} for key in sorted(state.networks)]}
+        keys = [key for key in sorted(state.networks) if asked.params.get("platform") in (None, key.partition("/")[0])]
+        return {"rollouts": [{**rollout_of(state, key), "waits": waits.get(key)} for key in keys]}
 
     @answers("rollout.show", "network")
     async def rollout(self, asked: Asked) -> Answer:

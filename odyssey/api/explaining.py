@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from odyssey.api.method import Scope
 from odyssey.api.roles import READING_WORD, ROOT, AccessRole, Allowance, Permission, permits
@@ -28,6 +28,8 @@ def needed(services: Services, service: str, platform: str, network: str) -> Per
 
 
 def _meant(service: str, services: Services) -> str:
+    if service == READING_WORD:
+        return ": it stands for many, ask about one"
     containing = [one for one in services if service.lower() in one.lower()]
     return f"; did you mean {' or '.join(containing[:4])}?" if containing else similar(service, services)
 
@@ -52,10 +54,12 @@ def reasons(who: Caller, permission: Permission, services: Services, roles: Sequ
 
 
 def _too_wide(permission: Permission, scope: Scope) -> Iterator[str]:
-    if not permission.platform and scope == "everything":
+    if permission.service == "status":
+        yield "status concerns the whole cluster; `odysseyctl status --platform NAME` needs only alarm.list."
+    elif not permission.platform and scope == "everything":
         yield f"{permission.service} concerns the whole cluster, so it needs an entry without platforms and networks."
     elif not permission.platform:
-        yield "Without a platform the question is about all of them; name one, as --platform does in commands."
+        yield "Without a platform the question is about all of them; name one."
     elif not permission.network and scope == "platform":
         yield f"{permission.service} concerns a whole platform, so it needs an entry without networks."
     elif not permission.network:
@@ -84,8 +88,10 @@ def where(allowance: Allowance) -> str:
     return ", ".join(platform + network for platform in allowance.platforms for network in networks)
 
 
-def void_services(role: AccessRole, services: Services) -> Iterator[str]:
-    """What a role names that is no service, each with what may have been meant."""
+def mistakes(role: AccessRole, services: Collection[str]) -> Iterator[str]:
+    """What a role allows that there cannot be, each with what may have been meant."""
+    for place in (place for one in role.allow for place in (*one.platforms, *one.networks) if "/" in place):
+        yield f"something on {place}, where the name of a platform or of a network has to stand alone"
     for pattern in dict.fromkeys(pattern for one in role.allow for pattern in one.services):
         if pattern != READING_WORD and ":" not in pattern and not any(map(Allowance((pattern,)).has, services)):
             yield f"{pattern}, which is no service{similar(pattern, [*services, READING_WORD])}"

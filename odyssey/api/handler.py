@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -13,7 +14,16 @@ from odyssey.api.accounting import carry_out, is_question, named
 from odyssey.api.inside import Inside
 from odyssey.api.method import Answer, Asked, Method, Params, Progress, Rpc, Scope, answers, methods_of
 from odyssey.api.publishing import misuse
-from odyssey.api.roles import AccessRole, Forbidden, Permission, Visitor, authorise, from_the_page, permits
+from odyssey.api.roles import (
+    AccessRole,
+    Forbidden,
+    Permission,
+    Visitor,
+    authorise,
+    from_the_page,
+    permits,
+    require_unconfined,
+)
 from odyssey.api.scaling_events import PREFIX, ScalingEvents, check_topic
 from odyssey.audit.recorder import STRANGER, Recorder
 from odyssey.orchestrator.engine import Engine
@@ -158,6 +168,7 @@ class Api(RpcHandler):
         """Answer one RPC of `peer`: schema first, then role. Raises RpcError with a code and a text for people."""
         with self._accounted(peer, "odysseyd-methods", method, params):
             rpc, answer = self._methods[method]
+            params = self._at_home(peer, rpc, params)
             self._admit(peer, rpc, params)
             asked = Asked(peer, params, progress)
             return await carry_out(self._recorder, peer.subject, rpc, params, lambda: answer(asked))
@@ -180,7 +191,24 @@ class Api(RpcHandler):
     def refused(self, peer: Identity | None, address: str, code: str, text: str) -> None:
         self._recorder.refused(peer.subject if peer else STRANGER, address, "connection", RpcError(code, text))
 
+    def _at_home(self, peer: Caller, rpc: Rpc, params: Params) -> Params:
+        """A person who may list one platform alone need not name it; who has several is told which."""
+        lists = rpc.scope in ("platform", "network") and "platform" not in params
+        may = functools.partial(permits, peer, roles=self._roles)
+        if peer.role != "user" or not (lists or rpc.name == "status") or may(Permission(rpc.name)):
+            return params
+        service = rpc.name if lists else "alarm.list"
+        network = params.get("network", "") if rpc.scope == "network" else ""
+        own = [one for one in self._view.state().platforms if may(Permission(service, one, network))]
+        if lists and len(own) == 1:
+            return {**params, "platform": own[0]}
+        if own:
+            raise Forbidden(peer, Permission(rpc.name), f"name a platform, as by --platform; yours: {', '.join(own)}")
+        return params
+
     def _admit(self, peer: Caller, rpc: Rpc, params: Params) -> None:
+        if rpc.scope == "node" and not self._node(params["node"]):
+            require_unconfined(peer, rpc.name, params["node"], self._roles)
         if rpc.scope != "itself":
             authorise(peer, Permission(rpc.name, *self._concerned(rpc, params)), self._roles)
         if isinstance(peer, Visitor) and not from_the_page(rpc.name):

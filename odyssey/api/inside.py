@@ -12,7 +12,7 @@ from typing import Any
 from odyssey.api.accounting import carry_out
 from odyssey.api.events import farewell
 from odyssey.api.method import Rpc
-from odyssey.api.roles import AccessRole, Permission, authorise
+from odyssey.api.roles import AccessRole, Permission, authorise, require_unconfined
 from odyssey.api.runs import Runs, told
 from odyssey.audit.recorder import Recorder
 from odyssey.state.view import StateView
@@ -65,12 +65,11 @@ class Inside:
             return await recording(lambda: self._runs.run(by, params, near))
         node = params["node"]
         place = await self._place(node, gone=method == "logs", before=params.get("gone", False))
-        # Of a node that there never was only who may see those of every platform is told so.
-        known = Permission(method) if place is None else Permission(method, place.platform, place.network)
-        authorise(peer, known, self._roles)
         if place is None:
+            require_unconfined(peer, method, node, self._roles)
             meant = similar(node, [str(one["node"]) for one in self._view.values("node/")])
             raise RpcError("not_found", f"there is no node {node} (odysseyctl node ls){meant}")
+        authorise(peer, Permission(method, place.platform, place.network), self._roles)
         return await recording(lambda: self._enter(by, method, params, place, near))
 
     async def _enter(self, by: str, method: str, params: Json, place: _Place, near: Stream) -> Json:

@@ -5,18 +5,21 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import asdict, replace
 
 import schemas
-from odyssey.api.explaining import Services, needed, reasons, void_services, ways, where
-from odyssey.api.method import Answer, Asked, Scope, answers
+from odyssey.api.explaining import Services, mistakes, needed, reasons, ways, where
+from odyssey.api.method import Answer, Asked, Params, Scope, answers
+from odyssey.api.publishing import misuse
 from odyssey.api.roles import READING_WORD, AccessRole, Allowance, Permission, authorise, permits
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.security.login.directory import Away, Denied
 from odyssey.security.login.realm import Realms
 from odyssey.security.sessions import Sessions
 from odyssey.services.strict import services as service_calls
+from odyssey.state.view import StateView
+from rdmp.hub import HUB_TOPICS
 from rdmp.roles import ROLES
 from rdmp.rpc import RpcError
 from rdmp.texts import named, similar
@@ -31,18 +34,20 @@ class People:
     """Everybody may ask about their own rights; those of others tell who works on what."""
 
     def __init__(
-        self, roles: tuple[AccessRole, ...], sessions: Sessions, realms: Realms, methods: Callable[[], Services]
-    ) -> None:
+        self, roles: tuple[AccessRole, ...], sessions: Sessions, realms: Realms, view: StateView,
+        methods: Callable[[], Services],
+    ) -> None:  # fmt: skip
         """`methods` are those that odysseyd answers, once it does."""
         self._roles = roles
         self._sessions = sessions
         self._realms = realms
+        self._view = view
         self._methods = methods
 
     @functools.cached_property
     def _services(self) -> Services:
         calls = {name: _scope(name, one.path) for name, one in service_calls().items()}
-        streams = dict.fromkeys(schemas.document("node-streams")["properties"], "network")
+        streams = dict.fromkeys(_named_by("node-streams"), "network")
         return {**calls, **streams, **self._methods(), **dict.fromkeys(_OF_OTHERS, "everything")}  # type: ignore[dict-item]
 
     def check(self, caller: Caller) -> Caller:
@@ -57,10 +62,7 @@ class People:
 
     def alarms(self) -> Iterator[Alarm]:
         """Roles that allow less than their author meant."""
-        for role in self._roles:
-            for text in void_services(role, self._services):
-                remedy = "correct [roles] of odysseyd; odysseyctl role services lists them"
-                yield Alarm(Severity.MINOR, f"role/{role.name}", f"role {role.name} allows {text}", remedy)
+        return role_alarms(self._roles, self._services)
 
     @answers("role.list", "itself")
     async def roles(self, asked: Asked) -> Answer:
@@ -96,22 +98,34 @@ class People:
         if (role, name) != (peer.role, peer.name):
             authorise(peer, Permission("role.explain"), self._roles)
         try:
-            permission = needed(self._services, *(params.get(key, "") for key in ("service", "platform", "network")))
+            permission = needed(self._services, params["service"], *self._place(peer, params))
         except ValueError as error:
             raise RpcError("not_found", str(error)) from error
         try:
+            _require_publishable(Caller(peer.cluster, role, name), permission.service)
             who, said = await self._who(peer, role, name)
         except Denied as error:
-            who, said, allowed = Caller(peer.cluster, role, name), [f"{name} cannot sign in: {error}."], False
+            who, said, allowed = Caller(peer.cluster, role, name), [f"No role could allow it: {error}."], False
         else:
             allowed = permits(who, permission, self._roles)
             said += reasons(who, permission, self._services, self._roles)
             if not allowed and permits(peer, Permission("role.list"), self._roles):
                 said += ways(permission, self._roles)
+                if (platform := permission.platform) and platform not in (known := self._view.state().platforms):
+                    said.append(f"There is no platform {platform} now{similar(platform, known) or '.'}")
         return {
             "subject": who.subject, "groups": who.groups, "permission": str(permission), "allowed": allowed,
             "reasons": said,
         }  # fmt: skip
+
+    def _place(self, peer: Caller, params: Params) -> tuple[str, str]:
+        """Platform and network that are meant: commands name nodes, so people ask about those too."""
+        platform, state = params.get("platform", ""), self._view.state()
+        if (node := state.nodes.get(platform)) is not None and platform not in state.platforms:
+            theirs = (Permission(service, node.platform, node.network) for service in ("node.show", params["service"]))
+            if any(permits(peer, one, self._roles) for one in theirs):
+                return node.platform, node.network
+        return platform, params.get("network", "")
 
     async def _who(self, peer: Caller, role: str, name: str) -> tuple[Caller, list[str]]:
         """Somebody as odysseyd would see them now, and from where their groups are known. Raises Denied."""
@@ -132,9 +146,34 @@ class People:
                 text = f"{name} is not signed in, and the directory cannot be asked: {str(error) or 'no answer'}"
                 raise RpcError("directory_away", text) from error
             if person is None:
-                return who, [f"No directory tells the groups of {name} before a sign-in; ask about group/NAME."]
+                unknown = f"LDAP has no {name}. " if realm.ldap else ""
+                return who, [f"{unknown}Without LDAP groups are known only after a sign-in; ask about group/NAME."]
             groups, source = person.groups, "the directory"
         return replace(who, groups=groups), [f"Groups, as {source} has them: {', '.join(groups) or 'none'}."]
+
+
+def role_alarms(roles: Sequence[AccessRole], services: Collection[str] = ()) -> Iterator[Alarm]:
+    """Of roles with a typing error; without `services` by all that the schemas name, as before a start."""
+    known = services or [
+        *service_calls(), *(one for kind in ("node-streams", "odysseyd-methods") for one in _named_by(kind))
+    ]  # fmt: skip
+    for role in roles:
+        for text in mistakes(role, known):
+            remedy = "correct [roles] of odysseyd; odysseyctl role services lists what they can allow"
+            yield Alarm(Severity.MINOR, f"role/{role.name}", f"role {role.name} allows {text}", remedy)
+
+
+def _named_by(schema: str) -> list[str]:
+    return list(schemas.document(schema)["properties"])
+
+
+def _require_publishable(who: Caller, service: str) -> None:
+    """Raise Denied for a topic that is refused whatever the roles say."""
+    kind, _, topic = service.partition(":")
+    if kind == "publish" and topic.partition(".")[0] in HUB_TOPICS:
+        raise Denied(f"only odysseyd publishes {topic}")
+    if kind == "publish" and (why := misuse(who, topic, {}, lambda _: None)):
+        raise Denied(why)
 
 
 def _scope(service: str, path: tuple[str, ...]) -> Scope:

@@ -208,8 +208,8 @@ class Queries:
             raise RpcError("not_found", f"there is no host {name} (odysseyctl host ls){similar(name, hosts)}")
         return {**hosts[name], "observed": (await self._questions.observe([name]))[name]}
 
-    @answers("platform.list")
-    async def platforms(self, _: Asked) -> Answer:
+    @answers("platform.list", "platform")
+    async def platforms(self, asked: Asked) -> Answer:
         """All platforms with the number of their nodes."""
         nodes = self._view.values("node/")
         return {
@@ -219,14 +219,16 @@ class Queries:
                     "nodes": sum(node["platform"] == document["platform"] for node in nodes),
                 }
                 for document in self._view.values("platform/")
+                if asked.params.get("platform") in (None, document["platform"])
             ]
         }  # fmt: skip
 
     @answers("quota.list", "platform")
     async def quotas(self, asked: Asked) -> Answer:
-        """The `quota` of each platform, and what it is `charged`; of one that is asked for, also before it exists."""
+        """The `quota` of each platform, and what it is `charged`, also of those that do not exist yet."""
         state = self._view.state()
-        names = [asked.params["platform"]] if "platform" in asked.params else sorted(state.platforms)
+        named = {*state.platforms, *(state.inventory.document.get("quotas", {}) if state.inventory else ())}
+        names = [asked.params["platform"]] if "platform" in asked.params else sorted(named)
         return {
             "quotas": [
                 {"platform": name, "quota": quota_of(state, name), "charged": charged(state, name).to_json()}

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import fnmatch
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -120,13 +120,13 @@ class AccessRole:
 class Forbidden(RpcError):
     """The subject lacks a permission; the text names both."""
 
-    def __init__(self, subject: Subject, permission: Permission) -> None:
-        why = _barred(subject, permission) or (
+    def __init__(self, subject: Subject, permission: Permission, advice: str = "") -> None:
+        why = _barred(subject, permission) or advice or (
             f"a role must allow service {permission.service!r}"
             + (f", platform {permission.platform!r}" if permission.platform else "")
             + (f", network {permission.network!r}" if permission.network else "")
         )
-        if subject.role == "user" and not _barred(subject, permission):
+        if subject.role == "user" and not (advice or _barred(subject, permission)):
             words = permission.service, "/".join(filter(None, (permission.platform, permission.network)))
             why += f"; why not: odysseyctl role explain me {shlex.join(filter(None, words))}"
         super().__init__("forbidden", f"{subject.role}/{subject.name} has no permission for {permission}: {why}")
@@ -168,6 +168,19 @@ def permits(subject: Subject, permission: Permission, roles: Iterable[AccessRole
     if _barred(subject, permission):
         return False
     return any(role.held_by(subject) and any(one.covers(permission) for one in role.allow) for role in roles)
+
+
+def require_unconfined(subject: Subject, service: str, node: str, roles: Sequence[AccessRole]) -> None:
+    """Before it is told that there is no such node, and which there are: that needs the service on everything.
+
+    Nodes come and go with each update, so a person who has it somewhere is told of the node, not of a missing role.
+    """
+    if permits(subject, Permission(service), roles):
+        return
+    held = (one for role in roles if role.held_by(subject) for one in role.allow)
+    if subject.role == "user" and any(one.has(service) for one in held):
+        raise RpcError("not_found", f"there is no node {node} (odysseyctl node ls)")
+    raise Forbidden(subject, Permission(service))
 
 
 def _barred(subject: Subject, permission: Permission) -> str:

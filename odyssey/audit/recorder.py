@@ -75,7 +75,9 @@ class Recorder:
         # Apart, because addresses cost nothing: strangers must not use up the room of those who have a name.
         self._named = _Quota(sources=1000, different=20)
         self._strangers = _Quota(sources=16, different=3)
-        self._sign_ins = _Quota(sources=32, different=100)
+        # Apart too: what is no name, or never reached a directory, must not hide the guesses at a password.
+        self._sign_ins = _Quota(sources=16, different=100)
+        self._guesses = _Quota(sources=256, different=300)
         self._numbers = itertools.count()
 
     def refused(self, subject: str, address: str, service: str, error: RpcError, on: str = "") -> None:
@@ -87,9 +89,13 @@ class Recorder:
         if quota.admits(source, f"{service[:NAME_BYTES]} ({error.code})", on[:NAME_BYTES]):
             self._add(account(subject, service, result=_result(error), on=on, text=_told(error), address=address))
 
-    def sign_in(self, name: str, address: str, result: Result, text: str) -> None:
-        """Record a sign-in that gave no session, without waiting. Each has a record of its own, a repeat too."""
-        if self._sign_ins.admits(rate_key(address), f"user/{name[:64]} ({result})", str(next(self._numbers))):
+    def sign_in(self, name: str, address: str, result: Result, text: str, *, tried: bool = False) -> None:
+        """Record a sign-in that gave no session, without waiting. Each has a record of its own, a repeat too.
+
+        A password, code or card was `tried`, or it has not come so far.
+        """
+        quota = self._guesses if tried else self._sign_ins
+        if quota.admits(rate_key(address), f"session.begin ({result})", str(next(self._numbers))):
             self._add(account(STRANGER, "session.begin", result=result, on=f"user/{name}", text=text, address=address))
 
     def done(self, subject: str, address: str, groups: Sequence[str], service: str) -> None:
@@ -153,8 +159,9 @@ class Recorder:
         """End the window, with one record for each source whose refusals were counted."""
         for subject, text in self._named.close().items():
             self._add(account(subject, "audit.refusals", result="refused", text=text))
-        for address, text in (*self._strangers.close().items(), *self._sign_ins.close().items()):
-            self._add(account(STRANGER, "audit.refusals", result="refused", text=text, address=address))
+        for quota in (self._strangers, self._sign_ins, self._guesses):
+            for address, text in quota.close().items():
+                self._add(account(STRANGER, "audit.refusals", result="refused", text=text, address=address))
 
     async def flush(self) -> None:
         """Write what waits. Raises StoreError, and keeps it then."""
@@ -174,4 +181,5 @@ def _result(error: RpcError) -> Result:
 
 
 def _told(error: RpcError) -> str:
-    return f"{error.code}: {error.message}"
+    places = ", ".join(fault.path for fault in error.faults[:3]) if error.code == "refused" else ""
+    return f"{error.code}: {error.message}" + (f" ({places})" if places else "")

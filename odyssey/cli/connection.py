@@ -107,7 +107,8 @@ class Session:
                 return
             except (OSError, ValueError, RpcError) as error:
                 if isinstance(error, RpcError) and error.code in SHUT_OUT:
-                    raise unreachable(self._target, error) from error
+                    # No refusal: work may have begun on the connection before.
+                    raise Failure(unreachable(self._target, error).message, Exit.UNREACHABLE) from error
                 why = unreachable(self._target, error).message
         raise Failure(f"{failed} within {seconds(limit)}; {why}", Exit.UNREACHABLE, advice=_advice(self._target))
 
@@ -124,6 +125,8 @@ class Session:
 
 def unreachable(target: Target, error: BaseException) -> Failure:
     """The error of who cannot connect, with what to do."""
+    if isinstance(error, RpcError) and error.code == "session_ended":
+        return Failure(reason(target, error), Exit.REFUSED)
     where = f"odysseyd at {target.endpoints[0]}" if len(target.endpoints) == 1 else "any odysseyd"
     text = f"cannot reach {where}: {reason(target, error)}"
     return Failure(text, Exit.UNREACHABLE, advice=_advice(target, error))

@@ -14,13 +14,14 @@ from typing import Any
 
 import click
 
+import schemas
 from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.target import LOGIN_FILE
 from odyssey.security.hsm import SmartCard
 from odyssey.security.login.card import to_be_signed
 from rdmp import keys
 from rdmp.endpoints import Endpoint
-from rdmp.enrolment import ask_trusted, first, leader
+from rdmp.enrolment import EnrolmentError, ask_trusted, first, leader
 from rdmp.files import PUBLIC_FILE, write_together
 from rdmp.printable import harmless
 from rdmp.tls import Identity
@@ -37,7 +38,10 @@ def trusted(folder: Path, endpoints: Sequence[Endpoint], pin: str | None) -> str
     Raises Failure, EnrolmentError, IdentityError, OSError.
     """
     file = folder / keys.CA_FILE
-    known = keys.authorities(file.read_text(encoding="ascii", errors="replace")) if file.exists() and not pin else {}
+    try:
+        known = keys.authorities(file.read_text(encoding="ascii")) if file.exists() and not pin else {}
+    except ValueError as error:
+        raise Failure(f"{file} is damaged; --ca-pin replaces it", Exit.USAGE, advice=PIN_ADVICE) from error
     if known:
         return "".join(map(keys.pem, known.values()))
     endpoint, ca = asyncio.run(leader(endpoints, pin, "--ca-pin"))
@@ -84,20 +88,23 @@ class Conversation:
             answer = typed(said["prompt"], echo=said.get("echo", False))
             said = self._finish(endpoint, nonce=said["nonce"], csr=keys.request(self.key), answer=answer)
             if "prompt" not in said:
-                return said
+                return _checked("admitted", said)
+            _checked("question", said)
         raise Failure(f"not signed in: the RADIUS server asks more than {QUESTIONS} questions", Exit.REFUSED)
 
     def by_card(self, card: SmartCard) -> Json:
         """The same; the PIN is asked for once odysseyd has found a certificate that counts. Raises HsmError too."""
         found, csr = card.certificates(), keys.request(self.key)
         endpoint, said = self._begin({"certificates": [one.pem for one in found]})
-        chosen = found[said["certificate"]]
+        chosen = found[min(int(said.get("index", 0)), len(found) - 1)]
         signature = card.sign(chosen, typed(f"PIN of {chosen.token}"), to_be_signed(self.name, said["nonce"], csr))
-        return self._finish(endpoint, nonce=said["nonce"], csr=csr, signature=base64.b64encode(signature).decode())
+        said = self._finish(endpoint, nonce=said["nonce"], csr=csr, signature=base64.b64encode(signature).decode())
+        return _checked("admitted", said)
 
     def _begin(self, params: Json) -> tuple[Endpoint, Json]:
         async def ask(endpoint: Endpoint) -> tuple[Endpoint, Json]:
-            return endpoint, await ask_trusted(endpoint, self.bundle, "login.begin", {"name": self.name, **params})
+            said = await ask_trusted(endpoint, self.bundle, "login.begin", {"name": self.name, **params})
+            return endpoint, _checked("question", said)
 
         return asyncio.run(first(self.endpoints, ask))
 
@@ -112,13 +119,20 @@ class Conversation:
         keys.install(folder, owner, self.key, said["certificate"], said["ca"])
 
 
+def _checked(kind: str, said: Json) -> Json:
+    if faults := schemas.validate(f"login-methods#/$defs/{kind}", said):
+        raise EnrolmentError(f"the answer of odysseyd cannot be used; is it of another version? {faults[0].message}")
+    return said
+
+
 def remember(folder: Path, name: str, enrolment: Sequence[Endpoint], module: str | None, apart: int = -1) -> None:
     """Note what `target.remembered` reads. Raises OSError.
 
+    `module` is the library of the card: empty for OpenSC, None for a password.
     Ports may be forwarded: what was typed counts, and of odysseyd only how far its two ports lie `apart`.
     """
     servers = [replace(one, port=(one.port + apart) % 65536) for one in enrolment]
-    note = {"name": name, "enrolment": _listed(enrolment), "server": _listed(servers), "module": module}
+    note = {"name": name, "enrolment": _listed(enrolment), "server": _listed(servers), "card": module}
     write_together(folder, {LOGIN_FILE: (json.dumps(note, indent=2).encode(), PUBLIC_FILE)})
 
 

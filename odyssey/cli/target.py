@@ -53,6 +53,8 @@ class ConnectionOptions:
             folder = self.login_folder()
             if server := remembered(folder).get("server"):
                 return Target(_servers(server), _tls_files(folder), self.reconnect)
+            if os.path.lexists(folder / LOGIN_FILE):
+                raise Failure(f"{folder / LOGIN_FILE} cannot be read; odysseyctl login NAME --server HOST", Exit.USAGE)
         return Target((Endpoint("unix", path=str(path.absolute())),), None, self.reconnect)
 
     def login_folder(self) -> Path:
@@ -72,7 +74,7 @@ def _own_folder(role: str) -> Path:
 
 
 def remembered(folder: Path) -> dict[str, str]:
-    """What `odysseyctl login` noted in a folder: name, server, enrolment, module. Empty if nothing can be read."""
+    """What `odysseyctl login` noted in a folder: name, server, enrolment, card. Empty if nothing can be read."""
     try:
         return {key: one for key, one in json.loads((folder / LOGIN_FILE).read_bytes()).items() if isinstance(one, str)}
     except (OSError, ValueError, AttributeError):
@@ -113,9 +115,13 @@ def _servers(text: str) -> tuple[Endpoint, ...]:
 def _tls_files(directory: Path) -> TlsFiles:
     """The operator's certificate; its files are named as `odysseyctl ca issue` names them."""
     files = TlsFiles(directory / "cert.pem", directory / "key.pem", directory / "ca.pem")
+    if name := remembered(directory).get("name"):
+        try:
+            files.client_context()
+        except (OSError, ValueError) as error:
+            why = f"{directory} is of no use ({error})" if os.path.exists(files.cert) else "you are not signed in"
+            raise Failure(f"{why}; run: odysseyctl login {name}", Exit.REFUSED) from error
     for path in (files.cert, files.key, files.ca):
-        if not path.is_file() and (name := remembered(directory).get("name")):
-            raise Failure(f"you are not signed in; run: odysseyctl login {name}", Exit.UNREACHABLE)
         if not path.is_file():
             raise Failure(
                 f"{path} is missing: --pki must name a directory with cert.pem, key.pem and ca.pem",

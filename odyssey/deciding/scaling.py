@@ -211,7 +211,7 @@ def _within_quota(network: Network, standing: Standing, state: Snapshot, counts:
     """The same with no more new nodes than the quota of its platform has room for."""
     if standing.count <= standing.was or not (quota := quota_of(state, network.platform)):
         return standing
-    before = charged(state, network.platform)
+    before = charged(state, network.platform, keeps=True)
 
     def over(count: int) -> tuple[str, str] | None:
         return excess(quota, charged(state, network.platform, {**counts, network.key: count}), before)

@@ -51,17 +51,21 @@ def quota_of(snapshot: Snapshot, platform: str) -> Mapping[str, Any]:
     return found
 
 
-def charged(snapshot: Snapshot, platform: str, counts: Mapping[str, int] = {}) -> Amount:
+def charged(snapshot: Snapshot, platform: str, counts: Mapping[str, int] = {}, *, keeps: bool = False) -> Amount:
     """What counts against the quota of a platform, if its networks had `counts` (by key) in place of theirs.
 
-    That is what each network wants, or what it has if that is more: nodes that drain take room too. One node of each
-    network is free beyond what it wants, so that a full quota holds up no repair, update or drain of a host.
+    That is what each network wants, or what it has if that is more: nodes that drain take room too. One node is free
+    in each network that wants any, so that a full quota holds up no repair, update or drain of a host.
+
+    What a platform `keeps` above its quota has that node free in every network: else each scaling to 0, which nothing
+    refuses, would raise it.
     """
     found, total = snapshot.platforms.get(platform), Amount()
     for key in (network.key for network in found.networks.values()) if found else ():
         nodes = [*snapshot.nodes_of(key), *(node for node in snapshot.pending.values() if node.key == key)]
-        wanted, placed = _wanted(snapshot, key, counts), _sizes(snapshot, (one for one in nodes if one.phase != RUN))
-        free = Amount.largest(placed) if wanted.nodes else Amount()
+        placed = _sizes(snapshot, (one for one in nodes if one.phase != RUN))
+        wanted = _wanted(snapshot, key, counts, placed)
+        free = Amount.largest(placed) if wanted.nodes or keeps else Amount()
         total += Amount.largest((wanted, sum(placed, free * -1)))
         total = sum(_sizes(snapshot, (one for one in nodes if one.phase == RUN)), total)
     return total
@@ -71,12 +75,12 @@ def _sizes(snapshot: Snapshot, nodes: Iterable[NodeState]) -> list[Amount]:
     return [Amount.of(snapshot.definition(node)) for node in nodes]
 
 
-def _wanted(snapshot: Snapshot, key: str, counts: Mapping[str, int]) -> Amount:
-    """Count and standby nodes of a network; during a rollout each may be of either revision."""
+def _wanted(snapshot: Snapshot, key: str, counts: Mapping[str, int], placed: Iterable[Amount]) -> Amount:
+    """Count and standby nodes of a network, each as large as the largest that it has or may get."""
     network, state, rollout = snapshot.network(key), snapshot.networks.get(key), snapshot.rollout(key)
     if network is None or state is None:
         return Amount()
-    size = Amount.largest(Amount.of(snapshot.made(key, number)) for number in (rollout.safe, rollout.wanted))
+    size = Amount.largest((*placed, *(Amount.of(snapshot.made(key, one)) for one in (rollout.safe, rollout.wanted))))
     return size * (max(counts.get(key, state.count), snapshot.coming_counts.get(key, 0)) + network.scale.standby)
 
 

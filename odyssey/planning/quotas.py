@@ -1,37 +1,41 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Quotas are judged on the end of a whole plan, in one place: so no goal can forget them."""
+"""Quotas are judged in one place, so no goal can forget them; and after each transaction, for a plan may end at any."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from odyssey.model.faults import fault
 from odyssey.model.quota import Amount, charged, excess, quota_of
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
-from odyssey.planning.steps import Step, TransactionStep
+from odyssey.planning.steps import TransactionStep
 from schemas import Fault
 
 QUOTA_PATH = "$.quota"
 
 
-def quota_faults(before: Snapshot, after: Snapshot, steps: Sequence[Step]) -> Iterator[Fault]:
-    """One for each platform that the steps make grow beyond its quota."""
-    transactions = [step for step in steps if isinstance(step, TransactionStep)]
-    passing = [NodeState.parse(node) for step in transactions for node in step.passing.values()]
-    growing = {node.platform for node in passing}
-    for key in (key for step in transactions for key in step.changes):
-        kind, _, name = key.partition("/")
+def charges(before: Snapshot, after: Snapshot, step: TransactionStep) -> dict[str, Amount]:
+    """By platform that has a quota and may grow by a transaction, what it is charged then."""
+    passing = {node.name: node for node in map(NodeState.parse, step.passing.values())}
+    growing = {node.platform for node in passing.values()}
+    for kind, _, name in (key.partition("/") for key in step.changes):
         if kind == "node" and name in after.nodes and name not in before.nodes:
             growing.add(after.nodes[name].platform)
         elif kind in ("platform", "rollout") or (kind == "network" and _count(after, name) > _count(before, name)):
             growing.add(name.partition("/")[0])
-    for platform in sorted(name for name in growing if quota_of(after, name)):
-        longest = {node.key: node for node in passing}  # the tasks of a network run one after the other
-        end = replace(after, pending={**after.pending, **{node.name: node for node in longest.values()}})
-        if over := excess(quota_of(after, platform), charged(end, platform), charged(before, platform)):
+    then = replace(after, pending={**after.pending, **passing}) if passing else after
+    return {platform: charged(then, platform) for platform in growing if quota_of(after, platform)}
+
+
+def quota_faults(before: Snapshot, after: Snapshot, peaks: Mapping[str, Amount]) -> Iterator[Fault]:
+    """One for each platform whose largest charge during a plan is beyond its quota."""
+    for platform, peak in sorted(peaks.items()):
+        if over := excess(quota_of(before, platform), peak, charged(before, platform, keeps=True)):
             expected = f"at most {over[1]}, the quota of {platform} (odysseyctl quota ls --platform {platform})"
+            if platform in before.platforms and before.platforms[platform] != after.platforms.get(platform):
+                expected += ". An apply grows before it shrinks, and old nodes count until they are gone: shrink first"
             yield fault(QUOTA_PATH, f"{over[0]} for {platform}", expected)
 
 

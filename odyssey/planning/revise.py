@@ -184,7 +184,8 @@ def _remember_first(now: Snapshot, draft: Draft, key: str) -> None:
 def _forgotten(now: Snapshot, key: str, coming: int) -> list[int]:
     """The oldest revisions beyond those that are kept."""
     rollout = now.rollout(key)
-    needed = {node.revision for node in now.nodes_of(key)} | {rollout.before, rollout.to, coming}
+    nodes = (*now.nodes_of(key), *(node for node in now.pending.values() if node.key == key))
+    needed = {node.revision for node in nodes} | {rollout.before, rollout.to, coming}
     old = [number for number in now.numbers(key) if number not in needed]
     return old[: max(0, len(old) + 1 - KEPT)]
 

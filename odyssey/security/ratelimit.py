@@ -31,9 +31,10 @@ class RateLimiter:
             self._buckets.popitem(last=False)
         return delay
 
-    def forget(self, address: str) -> None:
-        """Give it all its attempts back."""
-        self._buckets.pop(rate_key(address), None)
+    def refund(self, address: str, attempts: int = 1) -> None:
+        """Take back attempts that turned out not to count."""
+        if (bucket := self._buckets.get(key := rate_key(address))) is not None:
+            self._buckets[key] = (bucket[0] + attempts, bucket[1])
 
 
 def rate_key(address: str) -> str:

@@ -20,6 +20,8 @@ from rdmp.tls import Caller, how_to_get
 PREFIX = "session/"
 SESSIONS_PER_SUBJECT = 64
 SWEEP_SECONDS = 60.0
+SAVE_SECONDS = 10.0
+"""How long the store is waited for where something counts without it."""
 _OPTIONAL = ("parent", "directory", "card")
 _log = logging.getLogger(__name__)
 
@@ -121,7 +123,8 @@ class Sessions:
                     raise RpcError("refused", text)
                 await self._remove(lambda one: one.id == own[0].id, new.subject, ())
             text = f"by {new.source}" + (f" {new.card}" if new.card else "") + f", until {rfc3339(new.until)}"
-            record = account(new.subject, "session.begin", on=new.id, text=text, address=new.address, groups=new.groups)
+            told = {"on": new.subject, "call": new.id, "text": text, "address": new.address}
+            record = account(new.subject, "session.begin", result="done", groups=new.groups, **told)
             await self._store.commit(Set(PREFIX + new.id, new.to_json(), expect=0), [record])
             self._known[new.id] = new
 
@@ -162,8 +165,7 @@ class Sessions:
         ended, steps = [one for one in self._known.values() if chosen & {one.id, one.parent}], list(more)
         for one in ended:
             why = self._void.get(one.parent or one.id) or ("" if self._clock() < one.until else "expired")
-            text = f"of {one.subject}" + (f", {why}" if why else "")
-            steps += [Set(PREFIX + one.id, None), account(by, "session.end", on=one.id, text=text)]
+            steps += [Set(PREFIX + one.id, None), account(by, "session.end", on=one.subject, call=one.id, text=why)]
         if steps:
             await self._store.commit(None, steps)
         for one in ended:

@@ -58,7 +58,7 @@ async def test_odysseyctl_finds_the_right_key_on_a_card(site: Site, issuer: Card
     login = ("login", "dana", "--card", "--module", str(MODULE), *site.first_time)
     code, out = await site.ctl(*login, typed=f"{PIN}\n", **token.environment)
     assert code == 0 and "user/dana" in out, out
-    assert (await site.ctl("login", "--card", typed="0000\n", **token.environment))[1].count("the PIN is wrong") == 1
+    assert (await site.ctl("login", typed="0000\n", **token.environment))[1].count("the PIN is wrong") == 1
     assert "it is not of erik" in (await site.ctl("login", "erik", "--card", **token.environment))[1]
     with token.pulled():
         assert "plug it in" in (await site.ctl("login", "--card", **token.environment))[1]
@@ -101,16 +101,32 @@ async def test_a_signature_counts_once_and_for_its_own_request(site: Site, issue
             await site.say("finish", name="dana", nonce=nonce, csr=csr, signature=signed)
 
 
-async def test_a_chain_leads_to_the_root_and_a_name_may_be_a_mail_address(issuer: CardIssuer, tmp_path: Path) -> None:
+async def test_only_a_named_ca_counts_and_a_name_may_be_an_address(issuer: CardIssuer, tmp_path: Path) -> None:
     below = CardIssuer(tmp_path / "below", "Issuing CA", issuer)
     upn = x509.OtherName(x509.ObjectIdentifier("1.3.6.1.4.1.311.20.2.3"), b"\x0c\x10Erik@example.org")
     names = x509.SubjectAlternativeName([x509.RFC822Name("dana@example.org"), x509.RFC822Name("finn@evil.org"), upn])
     pair = below.issue("CN=finn", None, names, days=0.1)
     async with running(card={"ca": str(issuer.ca), "crl": str(below.crl), "domain": "example.org"}) as site:
+        with pytest.raises(Refused, match=r"of no CA .* but of CN=Issuing CA"):
+            await enter(site, "dana", *pair, below.certificate)
+        issuer.ca.write_text((root := issuer.ca.read_text()) + below.ca.read_text())
         for name in ("dana", "erik"):
-            assert (await enter(site, name, *pair, below.certificate)).certificate().ends < time.time() + 0.1 * 86400
+            made = await enter(site, name, *pair)
+            assert made.certificate().ends < time.time() + 0.1 * 86400
         with pytest.raises(Refused, match="not of finn@example"):
-            await enter(site, "finn", *pair, below.certificate)
+            await enter(site, "finn", *pair)
+        issuer.ca.write_text(root)
+        await site.becomes(made, ENDED)
+
+
+async def test_a_delta_list_revokes_and_is_no_proof_by_itself(site: Site, issuer: CardIssuer) -> None:
+    dana, base = await enter(site, "dana", *(lost := issuer.issue("CN=dana"))), issuer.crl.read_bytes()
+    issuer.revoke(lost[0], delta=True)
+    with pytest.raises(Refused, match="cannot be asked"):
+        await enter(site, "dana", *issuer.issue("CN=dana"))
+    issuer.crl.write_bytes(issuer.crl.read_bytes() + base)
+    await site.becomes(dana, ENDED)
+    await enter(site, "dana", *issuer.issue("CN=dana"))
 
 
 async def test_a_lost_card_ends_its_session_and_an_old_list_only_new_ones(site: Site, issuer: CardIssuer) -> None:

@@ -65,6 +65,38 @@ async def test_a_day_of_somebody_who_may_scale_one_network(site: Site) -> None:
     assert done >= {("scaleNetwork", "done"), ("scaleNetwork", "refused"), ("session.end", "done")}
 
 
+async def test_who_has_one_platform_need_not_name_it(site: Site, slapd: Slapd) -> None:
+    site.roles["team"] = {"subjects": ["user/bob"], "allow": [{"services": ["*"], "platforms": ["shop"]}]}
+    await site.configure(ldap=slapd.table())
+    await site.join()
+    await site.serve("setInventory", "i", {"document": INVENTORY})
+    await site.serve("addPlatform", "p", {"document": PLATFORM})
+    web = {"image": "x:1", "health": {"type": "tcp", "port": 1}, "subnet": "10.7.0.0/24"}
+    await site.serve("addPlatform", "b", {"document": {"platform": "blog", "networks": {"web": web}}})
+    await site.ctl("login", "bob", *site.first_time, typed=f"{password('bob')}\n")
+    for words in ("platform ls", "network ls", "node ls", "quota ls", "rollout status", "role explain me cp shop-db-1"):
+        code, out = await site.ctl(*words.split())
+        assert code == 0 and "shop" in out and "blog" not in out, out
+    assert "--platform; yours: shop" in (await site.ctl("status"))[1]
+    for words in ("node show blog-web-2", "exec blog-web-2 -- id"):
+        assert (await site.ctl(*words.split()))[1] == "odysseyctl: there is no node blog-web-2 (odysseyctl node ls)\n"
+
+
+async def test_a_sign_in_replaces_the_one_before_and_mends_a_damaged_folder(site: Site) -> None:
+    folder = site.folder / "home/.config/odyssey/user"
+    for _ in range(2):
+        await site.ctl("login", "alice", *site.first_time, typed=ALICE)
+    assert len((await site.ask("session.list"))["sessions"]) == 1
+    for name in ("key.pem", "cert.pem", "ca.pem", "login.json"):
+        (folder / name).write_text("junk")
+        assert "odysseyctl login" in (await site.ctl("status"))[1]
+        assert (await site.ctl("login", "alice", *site.first_time, typed=ALICE))[0] == 0
+    await site.ask("session.end", session="user/alice")
+    told = "odysseyctl: the session of user/alice has ended; sign in again: odysseyctl login alice\n"
+    code, out = await site.ctl("network", "scale", "shop/app", "2")
+    assert code == 3 and out.endswith(told)
+
+
 async def test_no_password_goes_to_a_ca_that_is_not_known(site: Site) -> None:
     server, other = site.first_time[:2], CertificateAuthority.create(site.folder / "other", "lab")
     code, out = await site.ctl("login", "alice", *server, typed=ALICE)

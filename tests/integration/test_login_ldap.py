@@ -89,6 +89,13 @@ async def test_guesses_are_bounded_also_when_they_come_at_once(site: Site) -> No
         await site.enter("bob")
 
 
+async def test_junk_hides_no_guess_from_the_audit_log(site: Site) -> None:
+    for number in range(110):
+        await site.turned_away(f"*{number}")
+    await site.turned_away("alice", "guess")
+    await site.records(1, on="user/alice", result="refused")
+
+
 async def test_groups_of_every_kind_count_and_those_that_hold_them(site: Site, slapd: Slapd) -> None:
     slapd.hire("Dora", "inner")
     slapd.add(f"cn=outer,{GROUPS}", "groupOfUniqueNames", cn="outer", uniqueMember=f"cn=inner,{GROUPS}")
@@ -148,16 +155,19 @@ async def test_a_full_store_keeps_nobodys_rights_alive(
     async def full(*_: Any, **__: Any) -> None:
         raise StoreError("the disk is full")
 
-    alice, bob = await site.enter("alice"), await site.enter("bob")
+    alice, bob, stolen = [await site.enter(name) for name in ("alice", "bob", "alice")]
     with monkeypatch.context() as patched:
         patched.setattr(SqliteStore, "commit", full)
+        with pytest.raises(RpcError, match="it is ended, and not stored yet"):
+            await site.ask("session.end", session=stolen.certificate().serial)
+        assert await site.refusal(stolen) == ENDED
         slapd.leave("alice", "netops")
         slapd.dismiss("bob")
         await site.becomes(alice, "forbidden")
         await site.becomes(bob, ENDED)
         assert await site.turned_away("alice") == "the disk is full"
     await site.records(1, service="session.groups")
-    await site.records(1, service="session.end")
+    await site.records(2, service="session.end")
 
 
 @pytest.mark.parametrize("hung", [False, True])
@@ -195,6 +205,8 @@ async def test_wrong_settings_are_named_and_end_no_session(site: Site, slapd: Sl
         "cannot be read": {"password_file": str(tmp_path / "none")},
         "ou=folk": {"people": f"ou=folk,{BASE}"},
         "ou=gangs": {"groups": f"ou=gangs,{BASE}"},
+        "has uidd": {"name": "uidd"},
+        "spelt right": {"filter": "(!(employeTyp=former))"},
     }
     for told, setting in wrong.items():
         await site.configure(ldap=slapd.table(**setting))

@@ -41,6 +41,8 @@ CONFINED: dict[str, dict[str, Any]] = {
     "volume.list": {"platform": "shop"},
     "secret.list": {"platform": "shop"},
     "quota.list": {"platform": "shop"},
+    "platform.list": {"platform": "shop"},
+    "rollout.list": {"platform": "shop"},
     "role.list": {},
     "role.explain": {"service": "status"},
     "node.show": {"node": "shop-db-1"},
@@ -112,7 +114,7 @@ async def test_what_is_not_confined_to_the_platform_is_refused_whatever_is_said_
         with pytest.raises(RpcError) as refused:
             await client.call(method, params)
         assert refused.value.code == "forbidden"
-        if method not in ("node.list", "platform.show"):  # those are filtered by what is said
+        if method not in ("node.list", "platform.show", "platform.list"):  # those are filtered by what is said
             with pytest.raises(RpcError):
                 await client.call(method, {**params, "platform": "shop"})
 

@@ -31,7 +31,7 @@ ROLES = roles_from_documents({
     ("carol", "scaleNetwork shop app", True, "held as user/carol"),
     ("ann dev-1", "scaleNetwork shop db", False, "allows it only on shop/app."),
     ("ann dev-1", "addPlatform shop app", False, "concerns a whole platform"),
-    ("ann dev-1", "status shop app", False, "concerns the whole cluster"),
+    ("ann dev-1", "status shop app", False, "needs only alarm.list"),
     ("ann dev-1", "node.list shop ", False, "Without a network"),
     ("ann dev-1", "node.list  ", False, "Without a platform"),
     ("ann dev-1", "publish:scaling.shop.app  ", True, "allows it on shop/app"),

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import getpass
 import os
 import re
 import shlex
@@ -17,7 +16,7 @@ import click
 
 from odyssey.cli import signin
 from odyssey.cli.app import QUESTION_TIMEOUT, App, Command
-from odyssey.cli.connection import SHUT_OUT
+from odyssey.cli.connection import SHUT_OUT, Session
 from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.target import ConnectionOptions, remembered
 from odyssey.cli.text import plural, seconds
@@ -37,7 +36,7 @@ from rdmp.enrolment import (
 from rdmp.files import make_private_directory
 from rdmp.tls import IdentityError
 
-_PORT_ADVICE = f"--server names the enrolment port ({ENROL_PORT}) of each odysseyd; only that of the leader is open"
+_PORT_ADVICE = f"Does odysseyd run? --server names the enrolment port ({ENROL_PORT}) of each; only the leader's is open"
 
 
 def _pin(_context: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
@@ -54,38 +53,57 @@ def _pin(_context: click.Context, _parameter: click.Parameter, text: str | None)
     "--ca-pin", envvar="ODYSSEYCTL_CA_PIN", show_envvar=True, metavar="SHA256", callback=_pin,
     help="The fingerprint of the cluster's CA. Without it you are shown it once, and asked.",
 )  # fmt: skip
-@click.option("--card", is_flag=True, help="By a smartcard and its PIN, in place of a password.")
+@click.option("--card/--no-card", default=None, help="By a smartcard and its PIN, in place of a password.")
 @click.option(
     "--module", type=click.Path(path_type=Path), metavar="FILE", help="The card's PKCS#11 library (default: OpenSC)."
 )
 @click.option("--token", metavar="LABEL", help="Only this card, of several.")
 @click.option("--pki", metavar="DIR", type=click.Path(), help="For the session (default: ~/.config/odyssey/user).")
 def login(
-    app: App, name: str | None, server: str | None, ca_pin: str | None, card: bool, module: Path | None,
+    app: App, name: str | None, server: str | None, ca_pin: str | None, card: bool | None, module: Path | None,
     token: str | None, pki: str | None,
 ) -> None:  # fmt: skip
     """Sign in as NAME of a directory; later commands are then yours.
 
     The key is made here and stays here. Password, one-time code and PIN are asked for, or read as lines of standard
-    input. Name, servers, CA and module are remembered: next time `odysseyctl login` is enough.
+    input. Name, servers, CA and card are remembered: next time `odysseyctl login` is enough.
     """
-    if (module or token) and not card:
-        raise click.UsageError("--module and --token are for --card")
     options = replace(app.connection, pki=pki or app.connection.pki)
     folder = options.login_folder()
     before = remembered(folder)
-    name = name or before.get("name") or getpass.getuser()
+    name = name or before.get("name") or os.environ.get("USER")
+    if name is None:
+        raise click.UsageError("say who you are: odysseyctl login NAME")
+    if card is None:  # else a PIN in a script would go to the directory as a password
+        card = "card" in before and name == before.get("name")
+    if (module or token) and not card:
+        raise click.UsageError("--module and --token are for --card")
     endpoints = _endpoints(server, app.connection.server, before.get("enrolment"))
-    library = str(module.absolute()) if module else before.get("module")
-    with _not_signed_in():
+    library = (str(module.absolute()) if module else before.get("card", "")) if card else None
+    with _not_signed_in(folder):
         check_folder(folder, "user")
         make_private_directory(folder)
         if not before:  # from now on --pki means this person: if this fails, no command goes by the socket as root
             signin.remember(folder, name, endpoints, library)
         talk = signin.Conversation(name, endpoints, signin.trusted(folder, endpoints, ca_pin), keys.new_key())
         said = talk.by_card(SmartCard(library, token)) if card else talk.by_password()
-        talk.keep(folder, said, library)
+        with _replacing(folder):
+            talk.keep(folder, said, library)
     _welcome(app, folder)
+
+
+@contextlib.contextmanager
+def _replacing(folder: Path) -> Iterator[None]:
+    """End the session whose key this block overwrites, if it succeeds: no `logout` could later."""
+    with contextlib.ExitStack() as stack:
+        old = None
+        with contextlib.suppress(Failure):
+            target = ConnectionOptions(pki=str(folder), reconnect=0).target()
+            old = stack.enter_context(Session(target, lambda _: None)) if target.tls else None
+        yield
+        with contextlib.suppress(Failure):
+            if old is not None:
+                old.call("login.end", {}, timeout=QUESTION_TIMEOUT)
 
 
 def _endpoints(said: str | None, of_commands: str | None, before: str | None) -> tuple[Endpoint, ...]:
@@ -100,7 +118,7 @@ def _endpoints(said: str | None, of_commands: str | None, before: str | None) ->
 
 
 @contextlib.contextmanager
-def _not_signed_in() -> Iterator[None]:
+def _not_signed_in(folder: Path) -> Iterator[None]:
     try:
         yield
     except Refused as error:
@@ -113,7 +131,7 @@ def _not_signed_in() -> Iterator[None]:
     except (EnrolmentError, HsmError, IdentityError) as error:
         raise Failure(f"not signed in: {error}", Exit.REFUSED) from error
     except OSError as error:
-        raise Failure(f"not signed in: {error}", Exit.FAILED) from error
+        raise Failure(f"not signed in: {folder} cannot be used: {error}", Exit.FAILED) from error
 
 
 def _welcome(app: App, folder: Path) -> None:

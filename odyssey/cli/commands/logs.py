@@ -99,7 +99,7 @@ def _again(app: App, work: Callable[[Client], Awaitable[T]], *, follow: bool) ->
             if not follow:  # it would not be whole
                 raise
             with contextlib.closing(app.session()) as session:
-                session.reconnect(lost.message)
+                session.reconnect(str(lost.__cause__ or lost.message))
 
 
 class _Reader:

@@ -45,7 +45,7 @@ def services(app: App) -> None:
 @click.argument("service", shell_complete=known_names("service"))
 @click.argument("on", metavar="[PLATFORM[/NETWORK]]", default="", shell_complete=known_names("platform", "network"))
 def explain(app: App, who: str, service: str, on: str) -> None:
-    """Tell whether WHO may use SERVICE on a platform or a network, and why; exits with 1 if not.
+    """Tell whether WHO may use SERVICE on a platform, a network or a node, and why; exits with 1 if not.
 
     WHO is `me`, the NAME of a person, group/NAME or ROLE/NAME. The directory is asked about one who is not signed in.
     `odysseyctl role services` lists the services.

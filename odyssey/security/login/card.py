@@ -4,11 +4,10 @@
 from __future__ import annotations
 
 import datetime
-import itertools
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -69,28 +68,26 @@ class Cards:
 
     def choose(self, name: str, pems: Sequence[str]) -> tuple[int, Card]:
         """Which of the certificates on a card is good for a person. Raises Denied with the reason of each."""
-        try:
-            certificates = [x509.load_pem_x509_certificate(one.encode()) for one in pems]
-        except _UNREADABLE as error:
-            raise Denied("a certificate on the card cannot be read") from error
         reasons = []
-        for number, certificate in enumerate(certificates):
+        for number, pem in enumerate(pems):
             try:
+                certificate = x509.load_pem_x509_certificate(pem.encode())
                 self._require_own(name, certificate)
-                self._require_unrevoked(self._chain(certificate, certificates))
+                self._require_unrevoked(certificate, self._issuer(certificate))
                 return number, Card(certificate)
             except (Denied, *_UNREADABLE) as error:
                 reasons.append(f"certificate {number + 1}: {error}")
         raise Denied("; ".join(reasons))
 
     def revoked(self, cards: Sequence[str]) -> set[str]:
-        """Those of these `Card.id` that the CRL has by now."""
-        crls = {crl.issuer.rfc4514_string(): crl for crl in self._crls()}
+        """Those of these `Card.id` that a CRL has by now, or whose CA counts no more."""
+        issuers, crls = {one.subject.rfc4514_string() for one in self._authorities()}, self._crls()
 
-        def listed(serial: str, _: str, issuer: str) -> bool:
-            return issuer in crls and crls[issuer].get_revoked_certificate_by_serial_number(int(serial, 16)) is not None
+        def gone(serial: str, _: str, issuer: str) -> bool:
+            own = (crl for crl in crls if crl.issuer.rfc4514_string() == issuer)
+            return issuer not in issuers or any(_lists(crl, int(serial, 16)) for crl in own)
 
-        return {card for card in cards if listed(*card.partition(" "))}
+        return {card for card in cards if gone(*card.partition(" "))}
 
     def check(self) -> None:
         """See that people can sign in."""
@@ -108,6 +105,8 @@ class Cards:
             raise Denied("it is not meant for signing in")
         if (constraints := _extension(certificate, x509.BasicConstraints)) and constraints.ca:
             raise Denied("it is that of a CA")
+        if certificate.serial_number <= 0:
+            raise Denied("its serial number is not positive, so no CRL could name it")
         least = {rsa.RSAPublicKey: RSA_BITS, ec.EllipticCurvePublicKey: 256}
         if not any(isinstance(key, kind) and getattr(key, "key_size", 0) >= bits for kind, bits in least.items()):
             raise Denied(f"its key must be EC of 256 bits or RSA of {RSA_BITS}, or longer")
@@ -123,7 +122,12 @@ class Cards:
                 if one.type_id == _PRINCIPAL_NAME and one.value[:2] == bytes((12, min(len(one.value) - 2, 127))):
                     yield one.value[2:].decode(errors="replace")  # a UTF8String in DER
 
-    def _chain(self, certificate: x509.Certificate, others: Sequence[x509.Certificate]) -> list[x509.Certificate]:
+    def _issuer(self, certificate: x509.Certificate) -> x509.Certificate:
+        """The CA of the settings that has signed it. No chain is followed that a stranger brings.
+
+        Name constraints do not reach a CN or a UPN, so any CA below could name anybody; and keys can be made to take
+        seconds for one signature.
+        """
         if not certificate.not_valid_before_utc <= _now() < certificate.not_valid_after_utc:
             times = certificate.not_valid_before_utc, certificate.not_valid_after_utc
             raise Denied("it is good from {:%Y-%m-%d} to {:%Y-%m-%d} only".format(*times))
@@ -133,23 +137,22 @@ class Cards:
         policy = verification.PolicyBuilder().store(verification.Store(self._authorities()))
         verifier = policy.extension_policies(ca_policy=authority, ee_policy=anything).build_client_verifier()
         try:
-            return verifier.verify(certificate, list(others)).chain
+            return verifier.verify(certificate, []).chain[-1]
         except verification.VerificationError as error:
-            raise Denied(f"it is of no CA in [{self.table}] ca ({str(error)[:200]})") from error
+            issuer = certificate.issuer.rfc4514_string()[:200]
+            raise Denied(f"it is of no CA in [{self.table}] ca, but of {issuer} ({str(error)[:100]})") from error
 
-    def _require_unrevoked(self, chain: Sequence[x509.Certificate]) -> None:
-        """The CA of the card must have a list; of those above it one counts if it is there."""
+    def _require_unrevoked(self, certificate: x509.Certificate, issuer: x509.Certificate) -> None:
         if self._settings.crl is None:
             return
-        crls = self._crls()
-        for certificate, issuer in itertools.pairwise(chain):
-            own = [one for one in crls if one.issuer == issuer.subject and one.is_signature_valid(issuer.public_key())]  # type: ignore[arg-type]
-            if not own and certificate is chain[0]:
-                raise Away(f"{self._settings.crl} has no list that {issuer.subject.rfc4514_string()} has signed")
-            for crl in own:
-                if crl.get_revoked_certificate_by_serial_number(certificate.serial_number) is not None:
-                    raise Denied("it is revoked")
-                self._require_current(crl)
+        key: Any = issuer.public_key()
+        own = [crl for crl in self._crls() if crl.issuer == issuer.subject and crl.is_signature_valid(key)]
+        if any(_lists(crl, certificate.serial_number) for crl in own):
+            raise Denied("it is revoked")
+        if not any(_is_complete(crl, certificate) for crl in own):
+            raise Away(f"{self._settings.crl} has no complete list that {issuer.subject.rfc4514_string()} has signed")
+        for crl in own:
+            self._require_current(crl)
 
     def _require_current(self, crl: x509.CertificateRevocationList) -> None:
         if (ends := crl.next_update_utc) is not None and ends < _now():
@@ -171,7 +174,24 @@ class Cards:
             raise Away(f"{self._settings.crl} holds no CRL, in PEM or DER") from error
 
 
-def _extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
+def _lists(crl: x509.CertificateRevocationList, serial: int) -> bool:
+    return crl.get_revoked_certificate_by_serial_number(serial) is not None
+
+
+def _is_complete(crl: x509.CertificateRevocationList, certificate: x509.Certificate) -> bool:
+    """Whether a CRL would have the certificate if that were revoked: no delta, and of its scope (RFC 5280, 6.3.3)."""
+    if any(one.critical and not isinstance(one.value, x509.IssuingDistributionPoint) for one in crl.extensions):
+        return False
+    if (scope := _extension(crl, x509.IssuingDistributionPoint)) is None:
+        return _extension(crl, x509.DeltaCRLIndicator) is None
+    points = _extension(certificate, x509.CRLDistributionPoints)
+    named = [name for point in points or () for name in point.full_name or ()]
+    elsewhere = bool(named and scope.full_name) and not any(name in named for name in scope.full_name or ())
+    partial = scope.only_contains_ca_certs or scope.only_contains_attribute_certs or scope.only_some_reasons
+    return not (elsewhere or partial)
+
+
+def _extension(certificate: x509.Certificate | x509.CertificateRevocationList, kind: type[E]) -> E | None:
     return next((one.value for one in certificate.extensions if isinstance(one.value, kind)), None)
 
 

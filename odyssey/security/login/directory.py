@@ -123,9 +123,9 @@ def groups_of(names: Iterable[bytes]) -> tuple[str, ...]:
     return tuple(usable)
 
 
-async def blocking(work: Callable[[], T]) -> T:
+async def blocking(work: Callable[[], T], threads: ThreadPoolExecutor = _THREADS) -> T:
     """Do in a thread what may wait for a resolver or a file system."""
-    return await asyncio.get_running_loop().run_in_executor(_THREADS, work)
+    return await asyncio.get_running_loop().run_in_executor(threads, work)
 
 
 def content(path: Path, *, secret: bool = False) -> bytes:

@@ -13,7 +13,7 @@ import ssl
 from collections.abc import AsyncIterator, Sequence
 
 import sansldap
-from sansldap import FilterEquality, FilterOr, LDAPFilter, SearchResultEntry, SearchScope
+from sansldap import FilterAnd, FilterEquality, FilterOr, FilterPresent, LDAPFilter, SearchResultEntry, SearchScope
 from sansldap import LDAPResultCode as Code
 
 from odyssey.security.login.directory import (
@@ -31,12 +31,14 @@ from odyssey.security.login.settings import LdapSettings
 from rdmp.endpoints import Endpoint
 from rdmp.settings import ConfigError
 
-MOST_BYTES = 4 * 2**20
+MOST_BYTES = 2**20
 """Of all answers on one connection."""
+MESSAGE_BYTES = 2**16
+"""Of one: the time to parse it grows with the square, and we ask for few and short attributes."""
 NESTING = 8
 """So deep groups may stand in groups."""
 _DISABLED = {
-    "userAccountControl": lambda value: value.isdigit() and int(value) & 2,  # Active Directory: ACCOUNTDISABLE
+    "userAccountControl": lambda value: value.isdigit() and int(value[:20]) & 2,  # Active Directory: ACCOUNTDISABLE
     "nsAccountLock": lambda value: value.lower() == b"true",  # 389 Directory Server, FreeIPA
     # OpenLDAP: locked by an administrator. A lock after wrong passwords is left out, for anybody can cause one.
     "pwdAccountLockedTime": lambda value: value.startswith(b"00000101"),
@@ -70,20 +72,29 @@ class _Connection:
             raise Away(f"{base} cannot be searched ({_told(result)}); is it there, and may bind_dn read it?")
         return entries
 
+    async def has(self, base: str, wanted: LDAPFilter) -> bool:
+        """Whether any entry matches."""
+        try:
+            return bool(await self.search(base, wanted, ["1.1"]))
+        except Denied:
+            return True
+
     async def _answer(
         self, last: type[sansldap.BindResponse | sansldap.SearchResultDone]
     ) -> tuple[sansldap.LDAPResult, list[SearchResultEntry]]:
         self._writer.write(self._protocol.data_to_send())
         entries: list[SearchResultEntry] = []
-        while data := await self._reader.read(2**16):
-            self._received += len(data)
-            if self._received > MOST_BYTES:
-                raise Away(f"it answers with more than {MOST_BYTES} bytes")
+        unparsed = 0
+        while data := await self._reader.read(2**14):
+            self._received, unparsed = self._received + len(data), unparsed + len(data)
+            if self._received > MOST_BYTES or unparsed > MESSAGE_BYTES:
+                raise Away(f"it answers with more than {MOST_BYTES} bytes, or {MESSAGE_BYTES} for one entry")
             try:
                 messages = self._protocol.receive(data)
             except Exception as error:  # the library raises whatever its parser meets
                 raise Away(f"its answer is no LDAP: {error}") from error
             for message in messages:
+                unparsed = 0
                 if isinstance(message, last):
                     return message.result, entries
                 if isinstance(message, SearchResultEntry):
@@ -132,8 +143,11 @@ class Ldap(Directory):
     async def check(self) -> None:
         async def ask(server: Endpoint) -> None:
             async with self._searching(server) as connection:
-                for base in (self.settings.people, self.settings.groups):
-                    await connection.search(base, None, ["1.1"], scope=SearchScope.BASE)
+                await connection.search(self.settings.groups, None, ["1.1"], scope=SearchScope.BASE)
+                try:
+                    await self._require_anybody(connection)
+                except Denied as error:
+                    raise Away(str(error)) from error
 
         await asyncio.gather(*(self._first(ask, [server]) for server in self.servers), return_exceptions=True)
 
@@ -143,14 +157,27 @@ class Ldap(Directory):
         found = await connection.search(people, FilterEquality(attribute, name.encode()), [attribute, *_DISABLED])
         spelled = [value for entry in found for value in _values(entry, attribute) if value.lower() == name.encode()]
         if not spelled or not found[0].object_name:
+            await self._require_anybody(connection)
             raise Unknown(f"LDAP has nobody with {attribute}={name} below {people}")
         (entry,) = found
         if marks := [mark for mark, says in _DISABLED.items() if any(map(says, _values(entry, mark)))]:
             raise Denied(f"the account is disabled in LDAP ({marks[0]})")
         dn = entry.object_name
         if self._filter is not None and not await connection.search(dn, self._filter, ["1.1"], scope=SearchScope.BASE):
+            await self._require_anybody(connection)
             raise Denied(f"{dn} does not match [{self.table}] filter")
         return dn, spelled[0]
+
+    async def _require_anybody(self, connection: _Connection) -> None:
+        """A misspelt attribute matches nobody, which must not look as if everybody had left. Raises Away, Denied."""
+        named, people = FilterPresent(self.settings.name), self.settings.people
+        if await connection.has(people, named if self._filter is None else FilterAnd([named, self._filter])):
+            return
+        if await connection.has(people, named):
+            raise Away(f"nobody below {people} matches [{self.table}] filter; is each attribute in it spelt right?")
+        if await connection.has(people, FilterEquality("objectClass", b"person")):
+            raise Away(f"nobody below {people} has {self.settings.name}; look at [{self.table}] name")
+        raise Denied(f"LDAP shows nobody below {people}; may bind_dn read the people there?")
 
     async def _groups(self, connection: _Connection, dn: str, name: bytes) -> tuple[str, ...]:
         """Those of RFC 4519 and of RFC 2307 that have the person, and the groups that have these."""

@@ -119,11 +119,12 @@ class Realm:
         for one in self.directories.values():
             lost = len(one.faults) == len(one.servers)
             follows = "nobody signs in by it, and sessions keep their groups" if lost else "another one stands in"
+            clears = "; only a sign-in shows that it is mended" if one is self.radius else ""
             for server, fault in one.faults.items():
                 yield Alarm(
                     Severity.MAJOR if lost else Severity.MINOR, f"directory/{place(server)}",
                     f"{one.kind.upper()} at {place(server)} cannot be used, so {follows}: {fault.reason}",
-                    f"look at the server, and at [{one.table}] (docs/people.md)", fault.since,
+                    f"look at the server, and at [{one.table}] (docs/people.md){clears}", fault.since,
                 )  # fmt: skip
         if self._card_fault and self.cards:
             text = f"nobody signs in by a card: {self._card_fault}"

@@ -12,7 +12,7 @@ from collections import defaultdict
 
 from odyssey.security.login.directory import Away, Denied, blocking
 from odyssey.security.login.realm import Realms
-from odyssey.security.sessions import Session, Sessions
+from odyssey.security.sessions import SAVE_SECONDS, Session, Sessions
 from odyssey.state.store import StoreError
 from rdmp.hub import Hub
 
@@ -20,7 +20,6 @@ AT_ONCE = 8
 """People about whom one directory is asked at the same time."""
 RETRY_SECONDS = 15.0
 """Until the next round, while something is wrong."""
-SAVE_SECONDS = 10.0
 _log = logging.getLogger(__name__)
 
 
@@ -87,4 +86,4 @@ class Refresher:
             return self._sessions.void(sessions, "cards are no longer configured")
         with contextlib.suppress(Away):
             revoked = await blocking(functools.partial(cards.revoked, [one.card for one in sessions]))
-            self._sessions.void([one for one in sessions if one.card in revoked], "its card was revoked")
+            self._sessions.void([one for one in sessions if one.card in revoked], "its card counts no more")

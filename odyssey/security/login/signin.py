@@ -13,6 +13,7 @@ import logging
 import secrets
 import time
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any
@@ -44,7 +45,12 @@ NAMES = 16384
 """Whose wrong passwords are remembered."""
 ADDRESSES = 4
 """All addresses together have the attempts of so many: one alone cannot lock a person out."""
+GUESSES = 100
+"""Of one address at all names, at once and in ten minutes: so few that each has its audit record."""
 WRONG = "the name or the password is wrong, or this account may not sign in"
+AWAY = "the directory cannot be asked; `odysseyctl status` tells your administrator why"
+_CARD_THREAD = ThreadPoolExecutor(1, "card")
+"""What strangers bring takes no thread from the directories."""
 _log = logging.getLogger(__name__)
 
 
@@ -83,8 +89,10 @@ class SignIn:
         self._halt = halt
         self._nonces: dict[str, _Begun] = {}
         attempts = config.login.attempts
-        self._by_address = RateLimiter(attempts, 1, NAMES)
-        self._by_name = RateLimiter(ADDRESSES * attempts, ADDRESSES, NAMES)
+        self._limiters = (
+            RateLimiter(attempts, 1, NAMES), RateLimiter(GUESSES, GUESSES / 10, NAMES),
+            RateLimiter(ADDRESSES * attempts, ADDRESSES, NAMES),
+        )  # fmt: skip
 
     async def answer(self, method: str, params: Json, address: str) -> Json:
         """Answer `login.begin` or `login.finish`. Raises RpcError; whatever is no success has an audit record."""
@@ -106,12 +114,15 @@ class SignIn:
         try:
             yield
         except (Away, TimeoutError) as error:
-            public = getattr(error, "public", "") or "the directory cannot be asked; `odysseyctl status` tells why"
+            public = getattr(error, "public", "") or AWAY
             self._recorder.sign_in(name, address, "failed", str(error) or f"no answer in {SIGN_IN_SECONDS:g} s")
             raise _marked(RpcError("directory_away", public)) from error
+        except _Refusal as error:
+            self._recorder.sign_in(name, address, "refused", error.reason, tried=True)
+            raise _marked(error) from None
         except RpcError as error:
-            result = "failed" if error.code in ("store_failed", "ca_unavailable") else "refused"
-            self._recorder.sign_in(name, address, result, getattr(error, "reason", error.message))  # type: ignore[arg-type]
+            unsure = error.code in ("store_failed", "ca_unavailable")
+            self._recorder.sign_in(name, address, "failed" if unsure else "refused", error.message)
             raise _marked(error) from None
         except BaseException as error:
             self._recorder.sign_in(name, address, "interrupted", type(error).__name__)
@@ -127,10 +138,10 @@ class SignIn:
                 return {"nonce": self._nonce(_Begun(name, address, time.monotonic()))}
             if (cards := realm.cards) is None:
                 raise Denied("no card counts here; sign in without --card")
-            number, card = await blocking(lambda: cards.choose(own, params["certificates"]))
+            number, card = await blocking(lambda: cards.choose(own, params["certificates"]), _CARD_THREAD)
         except Denied as error:
             raise RpcError("refused", str(error)) from error
-        return {"nonce": self._nonce(_Begun(name, address, time.monotonic(), card)), "certificate": number}
+        return {"nonce": self._nonce(_Begun(name, address, time.monotonic(), card)), "index": number}
 
     def _nonce(self, begun: _Begun) -> str:
         self._nonces[nonce := secrets.token_hex(32)] = begun
@@ -148,7 +159,7 @@ class SignIn:
         series = self._revocations.series(f"user/{name}")  # a revocation from here on takes this sign-in along
         try:
             checked_request_key(params["csr"].encode())  # before a one-time code is used up
-            said = await (self._by_password if begun.card is None else self._by_card)(begun, params)
+            said = await self._counted(begun, params)
         except CaError as error:
             raise RpcError("invalid", str(error)) from error
         except Denied as error:
@@ -156,22 +167,33 @@ class SignIn:
             raise _Refusal("denied", message if begun.challenge is None else "the code is wrong", str(error)) from error
         if isinstance(said, Vouched):
             return await self._admit(begun, said, params["csr"], series)
-        self._recorder.sign_in(name, address, "pending", "RADIUS asks a further question")
+        self._recorder.sign_in(name, address, "pending", "RADIUS asks a further question", tried=True)
         nonce = self._nonce(replace(begun, made=time.monotonic(), challenge=said))
         return {"nonce": nonce, "prompt": said.prompt, "echo": said.echo}
 
-    async def _by_password(self, begun: _Begun, params: Json) -> Vouched | Challenge:
-        name, now = begun.name, time.monotonic()
-        here = f"{name} {rate_key(begun.address)}"
-        # Counted before the answer is known: else many guesses at once would all be tried.
-        if delay := self._by_address.wait(here, now) or self._by_name.wait(f"user/{name}", now):
-            raise RpcError("rate", f"too many wrong passwords for {name} ([login] attempts); wait {delay + 0.5:.0f} s")
-        realm, own = self._realms.of(name)
-        said = await realm.by_password(own, params.get("answer", ""), begun.address, begun.challenge)
-        if isinstance(said, Vouched):
-            self._by_address.forget(here)
-            self._by_name.forget(f"user/{name}")
+    async def _counted(self, begun: _Begun, params: Json) -> Vouched | Challenge:
+        """The verdict on an attempt, which is counted before that is known: else all guesses at once would be tried."""
+        name, place, now = begun.name, rate_key(begun.address), time.monotonic()
+        counts = list(zip(self._limiters, (f"{name} {place}", begun.address, f"user/{name}"), strict=True))
+        for limiter, key in counts:
+            if delay := limiter.wait(key, now):
+                text = f"too many wrong passwords for {name}, or from {place}; wait {delay + 0.5:.0f} s"
+                raise RpcError("rate", text)
+        free = 0
+        try:
+            said = await (self._by_password if begun.card is None else self._by_card)(begun, params)
+            free = (2 if begun.challenge else 1) if isinstance(said, Vouched) else 0
+        except Away:
+            free = 1
+            raise
+        finally:
+            for limiter, key in counts:
+                limiter.refund(key, free)
         return said
+
+    async def _by_password(self, begun: _Begun, params: Json) -> Vouched | Challenge:
+        realm, own = self._realms.of(begun.name)
+        return await realm.by_password(own, params.get("answer", ""), begun.address, begun.challenge)
 
     async def _by_card(self, begun: _Begun, params: Json) -> Vouched:
         assert begun.card is not None

@@ -152,7 +152,7 @@ class Leaving(PeopleScenario):
                 await until(lambda: self._refused(office), "alice may scale no more", 400)
                 took = office.measured["seconds until leaving counts"] = round(time.monotonic() - begun)
                 check(took <= 300, f"leaving a group counted after {took} s")
-                await tab.page.wait_for_selector(".door", timeout=60_000)
+                await tab.page.wait_for_selector(".banner:has-text('has ended')", timeout=60_000)
 
     @staticmethod
     async def _well(office: Office) -> bool:

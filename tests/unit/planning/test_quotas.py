@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -58,7 +59,7 @@ def test_a_quota_that_is_full_or_was_lowered_holds_up_no_update_and_no_shrinking
     world.wish(apply_platform(shop(environment={"LOG": "debug"}, tasks={"migrate": {"command": ["true"]}})))
     (cluster := Cluster(world)).settle()
     assert cluster.revisions() == {2} and world.state.rollout(APP).state == DONE and cluster.least == 3
-    world.wish(apply_platform(shop(2, 2, environment={"LOG": "debug"}, tasks={"migrate": {"command": ["true"]}})))
+    world.wish(apply_platform(shop(2, 1, environment={"LOG": "debug"}, tasks={"migrate": {"command": ["true"]}})))
     world.wish(scale_network("shop", "app", 0))
 
 
@@ -76,6 +77,33 @@ def test_nodes_that_drain_are_charged() -> None:
     world.carry_out(plan(world.state, ScaleGoal("shop", "app", 0)).steps[0])
     assert len(world.state.draining(APP)) == 3 and "$.quota" in refusal(world, scale_network("shop", "db", 4))
     world.reach(WithdrawGoal("shop", "db", ("shop-db-1",), "ill"))
+
+
+def test_an_apply_is_judged_at_each_step_for_it_may_end_at_any() -> None:
+    limit(world := running(shop()), nodes=5)
+    assert "grows before it shrinks" in refusal(world, apply_platform(shop(1, 3)))["$.quota"]
+
+
+def test_scaling_to_nothing_and_back_gains_nothing() -> None:
+    limit(world := running(platform({"app": network(1)})), nodes=1)
+    with pytest.raises(PlanRefused, match="quota"):
+        for _ in range(2):
+            world.carry_out(plan(world.state, ScaleGoal("shop", "app", 0)).steps[0])
+            world.state = replace(world.state, reserved=frozenset(f"node/{name}" for name in world.state.nodes))
+            world.reach(ScaleGoal("shop", "app", 1))
+    assert len(world.state.nodes) == 2
+
+
+def test_a_large_node_that_outlives_its_rollout_is_charged_as_large() -> None:
+    def sized(memory: int) -> Json:
+        return platform({"app": network(1, resources={"cpus": 0.5, "memoryMiB": memory})})
+
+    cluster = Cluster(world := running(sized(6)))
+    world.wish(apply_platform(sized(2000)))
+    while [node.revision for node in world.state.admitted(APP)] != [2]:
+        cluster.go(1)
+    world.wish(apply_platform(sized(7)))
+    assert charged(world.state, "shop").memory == 2000
 
 
 def test_two_calls_at_once_do_not_get_the_same_room() -> None:

@@ -23,7 +23,7 @@ OURS = (
 OPEN = {
     "event": ("#/$defs/",), "controller-methods": ("#/$defs/nic", "#/$defs/lldp"), "agent-answers": ("#",),
     "audit-record": ("#",), "session": ("#",), "revocation": ("#",), "certificate-answers": ("#",),
-    "odysseyd-methods": ("#/properties/standby.report",), "view": ("#",),
+    "odysseyd-methods": ("#/properties/standby.report",), "view": ("#",), "login-methods": ("#/$defs/",),
 }  # fmt: skip
 """What programs tell each other of what they saw: it may grow."""
 
