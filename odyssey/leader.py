@@ -208,12 +208,13 @@ class Leader:
         people = People(self.roles, self.sessions, self.realms, self.view, self.api.services)
         self.hub.gate.checks.append(people.check)  # before the one of sessions, which gives the groups of now
         self.alarms.sources += [people.alarms, self.realms.alarms]
-        self.works.append(Refresher(self.realms, self.sessions, self.hub, self.config.login.refresh).run)
+        self.works.append(Refresher(self.realms, self.sessions, self.config.login.refresh).run)
         access = Access(
             self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store), web.void, self.halt
         )
         self.parts += [access, web, people]
-        self.works += [access.notices.run, lambda: self.sessions.sweep(self.hub.identity.subject)]
+        me = self.hub.identity.subject
+        self.works += [access.notices.run, lambda: self.sessions.sweep(me), lambda: self.sessions.keep_saving(me)]
 
     def _wire_audit(self) -> None:
         self.parts.append(self.audit)

@@ -105,6 +105,8 @@ class Slapd(Server):
         (folder / "slapd.conf").write_text(f"""{schemas}
 attributetype ( 1.2.840.113556.1.4.8 NAME 'userAccountControl' SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )
 attributetype ( 2.16.840.1.113730.3.1.610 NAME 'nsAccountLock' SYNTAX 1.3.6.1.4.1.1466.115.121.1.15 )
+attributetype ( 1.2.840.113556.1.4.159 NAME 'accountExpires' SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )
+attributetype ( 2.16.840.1.113719.1.301.4.6.1 NAME 'krbPrincipalExpiration' SYNTAX 1.3.6.1.4.1.1466.115.121.1.24 )
 modulepath /usr/lib/ldap
 moduleload back_mdb
 moduleload ppolicy
@@ -272,7 +274,8 @@ class CardIssuer:
         folder.mkdir(parents=True)
         self.folder, self.ca, self.crl = folder, folder / "cards.pem", folder / "cards.crl"
         self.key, self._name = keys.new_key(), x509.Name.from_rfc4514_string(f"CN={name}")
-        self.certificate = (above or self)._certify(self._name, self.key, [x509.BasicConstraints(True, None)], 365)
+        extensions = x509.BasicConstraints(True, None), x509.InhibitAnyPolicy(0)  # as CAs of governments have it
+        self.certificate = (above or self)._certify(self._name, self.key, extensions, 365)
         self.ca.write_text(keys.pem(self.certificate))
         self.revoke()
 
@@ -294,7 +297,7 @@ class CardIssuer:
             self._name, subject, key.public_key(), x509.random_serial_number(), _in(-30), _in(days)
         )
         for one in extensions:
-            builder = builder.add_extension(one, critical=isinstance(one, x509.BasicConstraints))
+            builder = builder.add_extension(one, isinstance(one, x509.BasicConstraints | x509.InhibitAnyPolicy))
         return builder.sign(self.key, hashes.SHA256())
 
     def revoke(self, *certificates: x509.Certificate, days: float = 7, delta: bool = False) -> None:

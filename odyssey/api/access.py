@@ -10,7 +10,7 @@ from collections.abc import Callable
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.orchestrator.halt import Halt
 from odyssey.security.revocation import Notices, Revocations
-from odyssey.security.sessions import SAVE_SECONDS, Session, Sessions
+from odyssey.security.sessions import Session, Sessions
 from odyssey.state.store import StoreError
 from odyssey.state.tokens import TokenStore
 from odyssey.state.view import StateView
@@ -20,6 +20,8 @@ from rdmp.rpc import RpcError
 from rdmp.texts import plural, similar
 from rdmp.tls import Caller, Certificate
 
+SAVE_SECONDS = 10.0
+"""How long the end of a session waits for the store."""
 _STOLEN = "if its key was stolen, replace the CA: odysseyctl ca rotate --next DIR --now"
 _REMAINS = {
     "agent": "its nodes keep serving, and it keeps the secrets that it has; if it was broken into, change those",

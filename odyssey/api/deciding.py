@@ -71,7 +71,7 @@ class Deciding:
         state = self._decider.state()
         key = network_key(asked.params["platform"], asked.params["network"])
         if key not in state.networks:
-            meant = similar(key, state.networks)
+            meant = similar(key, [one for one in state.networks if one.partition("/")[0] == asked.params["platform"]])
             raise RpcError("not_found", f"there is no network {key} (odysseyctl network ls){meant}")
         return {**rollout_of(state, key), "waits": self._decider.waits.get(key), "revisions": _revisions(state, key)}
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 
 from odyssey.deciding.recommendations import STALE, Demand, Load, Recommendation, of_connections, of_threshold
 from odyssey.model.platform import Network
-from odyssey.model.quota import charged, excess, quota_of
+from odyssey.model.quota import growth, quota_of
 from odyssey.model.revisions import CANARY
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.thresholds import DOWN_AFTER
@@ -209,12 +209,11 @@ def _compared(network: Network, standing: Standing, state: Snapshot) -> Standing
 
 def _within_quota(network: Network, standing: Standing, state: Snapshot, counts: Mapping[str, int]) -> Standing:
     """The same with no more new nodes than the quota of its platform has room for."""
-    if standing.count <= standing.was or not (quota := quota_of(state, network.platform)):
+    if standing.count <= standing.was or not quota_of(state, network.platform):
         return standing
-    before = charged(state, network.platform, keeps=True)
 
     def over(count: int) -> tuple[str, str] | None:
-        return excess(quota, charged(state, network.platform, {**counts, network.key: count}), before)
+        return growth(state, [state], network.platform, {**counts, network.key: count})
 
     wanted = range(standing.was + 1, standing.count + 1)
     count = standing.was + bisect.bisect_left(wanted, True, key=lambda one: over(one) is not None)

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -51,24 +51,29 @@ def quota_of(snapshot: Snapshot, platform: str) -> Mapping[str, Any]:
     return found
 
 
-def charged(snapshot: Snapshot, platform: str, counts: Mapping[str, int] = {}, *, keeps: bool = False) -> Amount:
+def charged(snapshot: Snapshot, platform: str, counts: Mapping[str, int] = {}, *, lenient: bool = False) -> Amount:
     """What counts against the quota of a platform, if its networks had `counts` (by key) in place of theirs.
 
-    That is what each network wants, or what it has if that is more: nodes that drain take room too. One node is free
-    in each network that wants any, so that a full quota holds up no repair, update or drain of a host.
-
-    What a platform `keeps` above its quota has that node free in every network: else each scaling to 0, which nothing
-    refuses, would raise it.
+    That is what each network wants, or what it has if that is more: nodes that drain take room too. What other plans
+    are about to bring counts as well. One node is free in each network that wants any, so that a full quota holds up no
+    repair, update or drain of a host; `lenient` leaves it free in every network.
     """
-    found, total = snapshot.platforms.get(platform), Amount()
-    for key in (network.key for network in found.networks.values()) if found else ():
-        nodes = [*snapshot.nodes_of(key), *(node for node in snapshot.pending.values() if node.key == key)]
-        placed = _sizes(snapshot, (one for one in nodes if one.phase != RUN))
-        wanted = _wanted(snapshot, key, counts, placed)
-        free = Amount.largest(placed) if wanted.nodes or keeps else Amount()
-        total += Amount.largest((wanted, sum(placed, free * -1)))
-        total = sum(_sizes(snapshot, (one for one in nodes if one.phase == RUN)), total)
-    return total
+    intended = {key: one for key, one in snapshot.intended.items() if key.split("/")[1] == platform}
+    charges: dict[str, Amount] = {}
+    for state in (snapshot, snapshot.folded(intended)) if intended else (snapshot,):
+        for network in state.platforms[platform].networks.values() if platform in state.platforms else ():
+            charge = _of_network(state, network.key, counts, lenient)
+            charges[network.key] = Amount.largest((charge, charges.get(network.key, charge)))
+    return sum(charges.values(), Amount())
+
+
+def _of_network(snapshot: Snapshot, key: str, counts: Mapping[str, int], lenient: bool) -> Amount:
+    nodes = [*snapshot.nodes_of(key), *(node for node in snapshot.pending.values() if node.key == key)]
+    placed = _sizes(snapshot, (one for one in nodes if one.phase != RUN))
+    wanted = _wanted(snapshot, key, counts, placed)
+    free = Amount.largest(placed) if wanted.nodes or lenient else Amount()
+    commands = _sizes(snapshot, (one for one in nodes if one.phase == RUN))
+    return sum(commands, Amount.largest((wanted, sum(placed, free * -1))))
 
 
 def _sizes(snapshot: Snapshot, nodes: Iterable[NodeState]) -> list[Amount]:
@@ -81,7 +86,22 @@ def _wanted(snapshot: Snapshot, key: str, counts: Mapping[str, int], placed: Ite
     if network is None or state is None:
         return Amount()
     size = Amount.largest((*placed, *(Amount.of(snapshot.made(key, one)) for one in (rollout.safe, rollout.wanted))))
-    return size * (max(counts.get(key, state.count), snapshot.coming_counts.get(key, 0)) + network.scale.standby)
+    return size * (counts.get(key, state.count) + network.scale.standby)
+
+
+def growth(
+    before: Snapshot, states: Sequence[Snapshot], platform: str, counts: Mapping[str, int] = {}
+) -> tuple[str, str] | None:
+    """The `excess` of a platform that passes through these states; None if it may.
+
+    Both ways to charge are asked. Scaling to 0 is never refused, and raises the strict one: by that alone, a platform
+    could earn the right to stay above its quota, again and again.
+    """
+    for lenient in (False, True):
+        peak = Amount.largest(charged(state, platform, counts, lenient=lenient) for state in states)
+        if over := excess(quota_of(before, platform), peak, charged(before, platform, lenient=lenient)):
+            return over
+    return None
 
 
 def excess(quota: Mapping[str, Any], amount: Amount, before: Amount) -> tuple[str, str] | None:

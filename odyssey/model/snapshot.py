@@ -27,6 +27,8 @@ from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NetworkState, NodeS
 from odyssey.model.thresholds import Hold
 
 Documents = Mapping[str, Mapping[str, Any]]
+WISHES = ("platform/", "network/", "revision/", "rollout/")
+"""Keys of the documents that say how many nodes are wanted, and how large."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,11 +36,11 @@ class Snapshot:
     """State as of `index`, what open transactions hold, and what was observed.
 
     `reserved` names objects that open transactions hold (``node/shop-app-3``, ``address/172.16.20.3``); `pending` are
-    the nodes among them, which take room on their hosts, `coming` the platforms, and `coming_counts` the counts of
-    networks. `holdings` are what the hosts that answered have for nodes. `present` names the participants that are
-    connected, and `since` tells since when, in seconds since 1970; `switches` are those that the controller said are
-    connected. `maintenance` are the switches that are out of use. `left` are the `homes` of networks that have gone,
-    which a network of the same name takes over.
+    the nodes among them, which take room on their hosts, `coming` the platforms, and `intended` the documents that
+    tell what networks will want. `holdings` are what the hosts that answered have for nodes. `present` names the
+    participants that are connected, and `since` tells since when, in seconds since 1970; `switches` are those that the
+    controller said are connected. `maintenance` are the switches that are out of use. `left` are the `homes` of
+    networks that have gone, which a network of the same name takes over.
 
     `revisions` (``shop/app/2``) tell what nodes are made from, `rollouts` how far networks have come with that, and
     `wanted` what platforms become once those are over. `uses` tell how hosts are used that are not simply open, and
@@ -64,7 +66,7 @@ class Snapshot:
     since: Mapping[str, float] = field(default_factory=dict)
     pending: Mapping[str, NodeState] = field(default_factory=dict)
     coming: Mapping[str, Platform] = field(default_factory=dict)
-    coming_counts: Mapping[str, int] = field(default_factory=dict)
+    intended: Documents = field(default_factory=dict)
     maintenance: Mapping[str, Maintenance] = field(default_factory=dict)
     switches: frozenset[str] = frozenset()
     left: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
@@ -88,11 +90,11 @@ class Snapshot:
             self._by_network.setdefault(node.key, []).append(node)
 
     def expecting(self, coming: Documents) -> Snapshot:
-        """The same, with documents that open transactions would set; only nodes, platforms and counts are read."""
-        after = Snapshot().folded(coming)
+        """The same, with documents that open transactions would set."""
+        after = Snapshot().folded({key: one for key, one in coming.items() if key.startswith(("node/", "platform/"))})
         pending = {name: node for name, node in after.nodes.items() if name not in self.nodes}
-        counts = {key: network.count for key, network in after.networks.items()}
-        return replace(self, pending=pending, coming=after.platforms, coming_counts=counts)
+        intended = {key: one for key, one in coming.items() if key.startswith(WISHES)}
+        return replace(self, pending=pending, coming=after.platforms, intended=intended)
 
     def folded(self, changes: Mapping[str, Mapping[str, Any] | None]) -> Snapshot:
         """What the snapshot is after a decision that sets these documents; None deletes. The index rises by one."""

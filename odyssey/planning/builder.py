@@ -21,7 +21,6 @@ from odyssey.model.naming import (
     service_document,
 )
 from odyssey.model.platform import Network
-from odyssey.model.quota import Amount
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, DRAINING, RUN, NetworkState, NodeState
 from odyssey.model.thresholds import Hold
@@ -30,7 +29,7 @@ from odyssey.planning.documents import neighbours, reachable, service_intent
 from odyssey.planning.names import cache_notes
 from odyssey.planning.operations import Draft, listed
 from odyssey.planning.participants import PARTICIPANTS
-from odyssey.planning.quotas import charges, quota_faults, quota_notes
+from odyssey.planning.quotas import quota_faults, quota_notes, to_judge
 from odyssey.planning.steps import (
     CopyStep,
     DrainStep,
@@ -78,7 +77,7 @@ class Builder:
         self.awaited: set[str] = set()
         """Objects that others work on, and after whose end it has to be planned anew."""
         self._starting = 0
-        self._peaks: dict[str, Amount] = {}
+        self._passed: dict[str, list[Snapshot]] = {}
 
     @property
     def revision(self) -> int:
@@ -148,8 +147,8 @@ class Builder:
             elif (note := f"{kind.called} is not there; it is brought up to date when it is back") not in self.notes:
                 self.notes.append(note)
         self._steps.append(step := draft.finish(self.options.deadline if deadline is None else deadline))
-        for platform, charge in charges(self.now, after, step).items():
-            self._peaks[platform] = Amount.largest((charge, self._peaks.get(platform, charge)))
+        for platform, state in to_judge(self.now, after, step).items():
+            self._passed.setdefault(platform, []).append(state)
         self._transactions += 1
         self.now = after
 
@@ -249,7 +248,7 @@ class Builder:
 
     def finish(self, locks: Iterable[str]) -> Plan:
         """The plan. Raises PlanRefused if a participant is not connected, or a quota is exceeded."""
-        if faults := list(quota_faults(self._before, self.now, self._peaks)):
+        if faults := list(quota_faults(self._before, self.now, self._passed)):
             raise PlanRefused(*faults)
         self._require_present()
         # What a transaction will reserve is locked from the start, or the plan would break in its middle on what an

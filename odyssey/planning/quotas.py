@@ -3,11 +3,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from odyssey.model.faults import fault
-from odyssey.model.quota import Amount, charged, excess, quota_of
+from odyssey.model.quota import Amount, charged, excess, growth, quota_of
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.steps import TransactionStep
@@ -16,8 +16,8 @@ from schemas import Fault
 QUOTA_PATH = "$.quota"
 
 
-def charges(before: Snapshot, after: Snapshot, step: TransactionStep) -> dict[str, Amount]:
-    """By platform that has a quota and may grow by a transaction, what it is charged then."""
+def to_judge(before: Snapshot, after: Snapshot, step: TransactionStep) -> dict[str, Snapshot]:
+    """By platform that has a quota and may grow by a transaction, the state with all that it has then."""
     passing = {node.name: node for node in map(NodeState.parse, step.passing.values())}
     growing = {node.platform for node in passing.values()}
     for kind, _, name in (key.partition("/") for key in step.changes):
@@ -26,13 +26,13 @@ def charges(before: Snapshot, after: Snapshot, step: TransactionStep) -> dict[st
         elif kind in ("platform", "rollout") or (kind == "network" and _count(after, name) > _count(before, name)):
             growing.add(name.partition("/")[0])
     then = replace(after, pending={**after.pending, **passing}) if passing else after
-    return {platform: charged(then, platform) for platform in growing if quota_of(after, platform)}
+    return {platform: then for platform in growing if quota_of(after, platform)}
 
 
-def quota_faults(before: Snapshot, after: Snapshot, peaks: Mapping[str, Amount]) -> Iterator[Fault]:
-    """One for each platform whose largest charge during a plan is beyond its quota."""
-    for platform, peak in sorted(peaks.items()):
-        if over := excess(quota_of(before, platform), peak, charged(before, platform, keeps=True)):
+def quota_faults(before: Snapshot, after: Snapshot, passed: Mapping[str, Sequence[Snapshot]]) -> Iterator[Fault]:
+    """One for each platform that goes beyond its quota in one of the states that a plan has `passed`."""
+    for platform in sorted(passed):
+        if over := growth(before, passed[platform], platform):
             expected = f"at most {over[1]}, the quota of {platform} (odysseyctl quota ls --platform {platform})"
             if platform in before.platforms and before.platforms[platform] != after.platforms.get(platform):
                 expected += ". An apply grows before it shrinks, and old nodes count until they are gone: shrink first"

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, astuple, dataclass, field, replace
 from typing import Any
 
+from odyssey.model.snapshot import WISHES
 from schemas import Fault, mark
 
 
@@ -324,12 +325,12 @@ class Plan:
         return merged
 
     def placements(self) -> dict[str, Mapping[str, Any]]:
-        """Documents of the nodes that the plan starts or keeps, and of their networks and platforms.
+        """Documents of the nodes that the plan starts or keeps, and those that tell what is wanted then.
 
         For the `pending` of snapshots made while it runs.
         """
         placed: dict[str, Mapping[str, Any]] = {}
-        kinds = "node/", "network/", "platform/"
+        kinds = ("node/", *WISHES)
         for step in self.steps:
             if isinstance(step, TransactionStep):
                 coming = {key: value for key, value in step.changes.items() if key.startswith(kinds)}

@@ -20,8 +20,8 @@ from rdmp.tls import Caller, how_to_get
 PREFIX = "session/"
 SESSIONS_PER_SUBJECT = 64
 SWEEP_SECONDS = 60.0
-SAVE_SECONDS = 10.0
-"""How long the store is waited for where something counts without it."""
+LOOK_SECONDS = 1.0
+"""How often it is tried to store what counts already."""
 _OPTIONAL = ("parent", "directory", "card")
 _log = logging.getLogger(__name__)
 
@@ -68,7 +68,7 @@ class Sessions:
         self._store = store
         self._clock = clock
         self._known: dict[str, Session] = {}
-        # What directories said since, by id: it counts before `save` has stored it.
+        # What directories said since, by id: it counts before `keep_saving` has stored it.
         self._groups: dict[str, tuple[str, ...]] = {}
         self._void: dict[str, str] = {}
         self._writing = asyncio.Lock()
@@ -130,15 +130,23 @@ class Sessions:
 
     def regroup(self, sessions: Iterable[Session], groups: tuple[str, ...]) -> None:
         """Give sessions other groups, from now on."""
-        self._groups |= {one.id: groups for one in sessions if one.id in self._known}
+        for key in (one.id for one in sessions if one.id in self._known):
+            if groups != self._groups.get(key, self._known[key].groups):
+                self._groups[key] = groups
 
     def void(self, sessions: Iterable[Session], why: str) -> None:
         """Let sessions count no more, from now on."""
         self._void |= {one.id: why for one in sessions if one.id in self._known}
 
-    async def save(self, by: str) -> None:
-        """Store what `regroup` and `void` were told, with audit records in the name of `by`. Raises StoreError."""
-        await asyncio.shield(self._save(by))
+    async def keep_saving(self, by: str) -> None:
+        """Store what `regroup` and `void` were told, with audit records in the name of `by`; for ever."""
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            if self._void or self._groups:
+                try:
+                    await asyncio.shield(self._save(by))
+                except StoreError as error:
+                    _log.debug("changes of sessions count, and are stored later: %s", error)
 
     async def _save(self, by: str) -> None:
         async with self._writing:
@@ -151,6 +159,7 @@ class Sessions:
             if steps:
                 await self._store.commit(None, steps)
             self._known |= {one.id: one for one in changed}
+            self._groups = {key: one for key, one in self._groups.items() if one != self._known[key].groups}
 
     async def end(self, which: Callable[[Session], bool], by: str, more: Sequence[Step] = ()) -> list[Session]:
         """End sessions in the name of `by`, in one commit with `more`; returns them. Raises StoreError."""

@@ -75,6 +75,7 @@ async def test_certificates_that_do_not_count(site: Site, issuer: CardIssuer, tm
         ("that of a CA", issuer.issue("CN=dana", None, x509.BasicConstraints(True, None))),
         ("its key must be", issuer.issue("CN=dana", rsa.generate_private_key(65537, 1024))),
         ("not accepted", (issuer.issue("CN=dana")[0], keys.new_key())),
+        ("not understood", issuer.issue("CN=dana", None, x509.InhibitAnyPolicy(0))),
     ]  # fmt: skip
     for told, pair in wrong:
         with pytest.raises(Refused, match=told):

@@ -128,6 +128,7 @@ async def test_leaving_a_group_counts_in_a_session_and_ends_what_it_allowed(site
 @pytest.mark.parametrize(("attribute", "value", "told"), [
     ("", "", "nobody with uid=alice"), ("userAccountControl", "514", "disabled"), ("nsAccountLock", "TRUE", "disabled"),
     ("pwdAccountLockedTime", "000001010000Z", "disabled"), ("employeeType", "former", "does not match"),
+    ("accountExpires", "133000000000000000", "disabled"), ("krbPrincipalExpiration", "20200101000000Z", "disabled"),
 ])  # fmt: skip
 async def test_the_certificate_of_somebody_who_left_counts_no_more(
     slapd: Slapd, attribute: str, value: str, told: str
@@ -135,6 +136,8 @@ async def test_the_certificate_of_somebody_who_left_counts_no_more(
     async with running(ldap=slapd.table(filter="(!(employeeType=former))")) as site:
         alice, bob = await site.enter("alice"), await site.enter("bob")
         slapd.modify(slapd.dn("bob"), "add", "pwdAccountLockedTime", "20260101000000Z")  # anybody can cause that
+        slapd.modify(slapd.dn("bob"), "add", "accountExpires", str(2**63 - 1))
+        slapd.modify(slapd.dn("bob"), "add", "krbPrincipalExpiration", "29990101000000Z")
         slapd.modify(slapd.dn("alice"), "add", attribute, value) if attribute else slapd.dismiss("alice")
         await site.becomes(alice, ENDED)
         assert told in (await site.records(1, service="session.end"))[0]["text"]
@@ -190,6 +193,19 @@ async def test_a_replica_stands_in(slapd: Slapd) -> None:
         await site.enter("alice")
         (alarm,) = await until(lambda: site.alarms("directory"))
         assert alarm["severity"] == "minor" and "nothing listens" in alarm["text"]
+
+
+async def test_nobody_at_all_counts_only_when_every_replica_says_so(slapd: Slapd, tmp_path: Path) -> None:
+    with Slapd(tmp_path / "replica") as replica:
+        slapd.ca.write_text(slapd.ca.read_text() + replica.ca.read_text())
+        for name in ("alice", "bob"):
+            replica.dismiss(name)
+        async with running(ldap=slapd.table(urls=[replica.url, slapd.url])) as site:
+            alice = await site.enter("alice")
+            assert "shows nobody" in (await until(lambda: site.alarms("directory")))[0]["text"]
+            for name in ("bob", "alice"):
+                slapd.dismiss(name)
+            await site.becomes(alice, ENDED)
 
 
 async def test_wrong_settings_are_named_and_end_no_session(site: Site, slapd: Slapd, tmp_path: Path) -> None:

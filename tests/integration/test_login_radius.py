@@ -108,6 +108,7 @@ async def test_a_reply_without_message_authenticator_is_refused_with_the_cure(tm
         async with running(radius=radius.table()) as site:
             told = await site.turned_away("carol")
             assert "&Message-Authenticator := 0x00" in told and told == await site.turned_away("carol", "wrong")
+            assert "too many wrong" in [await site.turned_away("carol", "guess") for _ in range(10)][-1]
             await site.configure(radius=radius.table(require_authenticator=False))
             await site.enter("carol")
 

@@ -87,18 +87,18 @@ def login(
             signin.remember(folder, name, endpoints, library)
         talk = signin.Conversation(name, endpoints, signin.trusted(folder, endpoints, ca_pin), keys.new_key())
         said = talk.by_card(SmartCard(library, token)) if card else talk.by_password()
-        with _replacing(folder):
+        with _replacing(folder, app.connection.server):
             talk.keep(folder, said, library)
     _welcome(app, folder)
 
 
 @contextlib.contextmanager
-def _replacing(folder: Path) -> Iterator[None]:
+def _replacing(folder: Path, server: str | None) -> Iterator[None]:
     """End the session whose key this block overwrites, if it succeeds: no `logout` could later."""
     with contextlib.ExitStack() as stack:
         old = None
         with contextlib.suppress(Failure):
-            target = ConnectionOptions(pki=str(folder), reconnect=0).target()
+            target = ConnectionOptions(None, server, str(folder), reconnect=0).target()
             old = stack.enter_context(Session(target, lambda _: None)) if target.tls else None
         yield
         with contextlib.suppress(Failure):
@@ -140,11 +140,11 @@ def _welcome(app: App, folder: Path) -> None:
         if app.connection.target().tls != pki_files(folder):
             clear = "".join(f"unset {one}; " for one in ("ODYSSEYCTL_SOCKET",) if one in os.environ)
             app.out.note(f"Commands here do not use this session yet. For that:  {clear}{_export(folder)}")
-    app.connection = ConnectionOptions(pki=str(folder), reconnect=0)
+    app.connection = ConnectionOptions(None, app.connection.server, str(folder), reconnect=0)
     try:
         _tell_who(app)
     except Failure as failed:
-        advice = "If odysseyd is reached at another address, give each command --server HOST:PORT"
+        advice = "If odysseyd is reached at another address, set ODYSSEYCTL_SERVER to its HOST:PORT"
         raise Failure(f"signed in, but {failed.message}", Exit(failed.exit_code), advice=advice) from failed
 
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import re
 from collections.abc import Iterator, Sequence
@@ -13,7 +14,6 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
-from cryptography.x509 import verification
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from odyssey.security.ca import RSA_BITS
@@ -24,6 +24,9 @@ E = TypeVar("E", bound=x509.ExtensionType)
 _USAGES = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SMARTCARD_LOGON)
 _PRINCIPAL_NAME = x509.ObjectIdentifier("1.3.6.1.4.1.311.20.2.3")  # Microsoft's UPN
 _PEM_CRL = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)
+_UNDERSTOOD = (
+    x509.KeyUsage, x509.ExtendedKeyUsage, x509.BasicConstraints, x509.SubjectAlternativeName, x509.CertificatePolicies,
+)  # fmt: skip
 _UNREADABLE = (
     ValueError, TypeError, KeyError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension,
     x509.UnsupportedGeneralNameType,
@@ -37,14 +40,15 @@ def to_be_signed(name: str, nonce: str, csr: str) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Card:
-    """A certificate that counts."""
+    """A certificate that counts, and that of its CA."""
 
     certificate: x509.Certificate
+    issuer: x509.Certificate
 
     @property
     def id(self) -> str:
-        """Its serial number in hexadecimal digits, and its issuer."""
-        return f"{self.certificate.serial_number:x} {self.certificate.issuer.rfc4514_string()}"
+        """Its serial number in hexadecimal digits, and its CA."""
+        return f"{self.certificate.serial_number:x} {_known_as(self.issuer)}"
 
     def verify(self, signature: bytes, data: bytes) -> None:
         """Raise Denied unless its key has signed the SHA-256 of `data`, by ECDSA or RSASSA-PKCS1-v1_5."""
@@ -73,18 +77,18 @@ class Cards:
             try:
                 certificate = x509.load_pem_x509_certificate(pem.encode())
                 self._require_own(name, certificate)
-                self._require_unrevoked(certificate, self._issuer(certificate))
-                return number, Card(certificate)
+                self._require_unrevoked(certificate, issuer := self._issuer(certificate))
+                return number, Card(certificate, issuer)
             except (Denied, *_UNREADABLE) as error:
                 reasons.append(f"certificate {number + 1}: {error}")
         raise Denied("; ".join(reasons))
 
     def revoked(self, cards: Sequence[str]) -> set[str]:
         """Those of these `Card.id` that a CRL has by now, or whose CA counts no more."""
-        issuers, crls = {one.subject.rfc4514_string() for one in self._authorities()}, self._crls()
+        issuers, crls = {_known_as(one): one.subject for one in self._authorities()}, self._crls()
 
         def gone(serial: str, _: str, issuer: str) -> bool:
-            own = (crl for crl in crls if crl.issuer.rfc4514_string() == issuer)
+            own = (crl for crl in crls if crl.issuer == issuers[issuer])
             return issuer not in issuers or any(_lists(crl, int(serial, 16)) for crl in own)
 
         return {card for card in cards if gone(*card.partition(" "))}
@@ -131,16 +135,16 @@ class Cards:
         if not certificate.not_valid_before_utc <= _now() < certificate.not_valid_after_utc:
             times = certificate.not_valid_before_utc, certificate.not_valid_after_utc
             raise Denied("it is good from {:%Y-%m-%d} to {:%Y-%m-%d} only".format(*times))
-        # The rules of the web's CAs would refuse most cards; what matters of extensions is looked at here.
-        anything = verification.ExtensionPolicy.permit_all()
-        authority = anything.require_present(x509.BasicConstraints, verification.Criticality.AGNOSTIC, None)
-        policy = verification.PolicyBuilder().store(verification.Store(self._authorities()))
-        verifier = policy.extension_policies(ca_policy=authority, ee_policy=anything).build_client_verifier()
-        try:
-            return verifier.verify(certificate, []).chain[-1]
-        except verification.VerificationError as error:
-            issuer = certificate.issuer.rfc4514_string()[:200]
-            raise Denied(f"it is of no CA in [{self.table}] ca, but of {issuer} ({str(error)[:100]})") from error
+        if getattr(certificate.signature_hash_algorithm, "digest_size", 32) < 32:
+            raise Denied("it is signed with a hash that is broken")
+        if any(one.critical and not isinstance(one.value, _UNDERSTOOD) for one in certificate.extensions):
+            raise Denied("it has a critical extension that is not understood here")
+        for authority in self._authorities():
+            with contextlib.suppress(InvalidSignature, *_UNREADABLE):
+                certificate.verify_directly_issued_by(authority)
+                if _now() < authority.not_valid_after_utc:
+                    return authority
+        raise Denied(f"it is of no CA in [{self.table}] ca, but of {certificate.issuer.rfc4514_string()[:200]}")
 
     def _require_unrevoked(self, certificate: x509.Certificate, issuer: x509.Certificate) -> None:
         if self._settings.crl is None:
@@ -172,6 +176,12 @@ class Cards:
             return [x509.load_pem_x509_crl(one) for one in _PEM_CRL.findall(found)] or [x509.load_der_x509_crl(found)]
         except _UNREADABLE as error:
             raise Away(f"{self._settings.crl} holds no CRL, in PEM or DER") from error
+
+
+def _known_as(authority: x509.Certificate) -> str:
+    """Name and key of a CA: one that is renewed with a new key keeps its name."""
+    key = x509.SubjectKeyIdentifier.from_public_key(authority.public_key()).digest.hex()[:16]
+    return f"{authority.subject.rfc4514_string()} ({key})"
 
 
 def _lists(crl: x509.CertificateRevocationList, serial: int) -> bool:

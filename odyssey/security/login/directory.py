@@ -38,6 +38,12 @@ class Away(Exception):
         """`public` is what a stranger may be told of it."""
         super().__init__(text)
         self.public = public
+        self.tried = False
+        """Whether a password was sent: a reject that is late, or not signed, looks like no answer."""
+
+
+class Empty(Away):
+    """A server shows no person at all. That counts only if every server says so: one may just be filled anew."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +86,7 @@ class Directory(ABC):
 
     async def _first(self, ask: Callable[[Endpoint], Awaitable[T]], among: Iterable[Endpoint] = ()) -> T:
         """What the first server says that answers; those that failed before come last. Raises Denied, Away."""
-        reasons, public = [], ""
+        reasons, public, empty = [], "", True
         for server in sorted(among or self.servers, key=lambda one: one in self.faults):
             try:
                 async with asyncio.timeout(self._timeout):
@@ -91,10 +97,11 @@ class Directory(ABC):
             except (Away, OSError) as error:
                 reasons.append(f"{place(server)}: {self._failed(server, error)}")
                 public = public or (error.public if isinstance(error, Away) else "")
+                empty = empty and isinstance(error, Empty)
             else:
                 self.faults.pop(server, None)
                 return answer
-        raise Away("; ".join(reasons), public)
+        raise Denied("; ".join(reasons)) if empty else Away("; ".join(reasons), public)
 
     def _failed(self, server: Endpoint, error: Exception) -> str:
         reason, now, before = self._reason(error), time.time(), self.faults.get(server)

@@ -10,10 +10,11 @@ import asyncio
 import contextlib
 import socket
 import ssl
+import time
 from collections.abc import AsyncIterator, Sequence
 
 import sansldap
-from sansldap import FilterAnd, FilterEquality, FilterOr, FilterPresent, LDAPFilter, SearchResultEntry, SearchScope
+from sansldap import FilterEquality, FilterNot, FilterOr, FilterPresent, LDAPFilter, SearchResultEntry, SearchScope
 from sansldap import LDAPResultCode as Code
 
 from odyssey.security.login.directory import (
@@ -21,6 +22,7 @@ from odyssey.security.login.directory import (
     Away,
     Denied,
     Directory,
+    Empty,
     Person,
     Unknown,
     blocking,
@@ -42,6 +44,9 @@ _DISABLED = {
     "nsAccountLock": lambda value: value.lower() == b"true",  # 389 Directory Server, FreeIPA
     # OpenLDAP: locked by an administrator. A lock after wrong passwords is left out, for anybody can cause one.
     "pwdAccountLockedTime": lambda value: value.startswith(b"00000101"),
+    # Active Directory: tenths of a microsecond since 1601, and 0 for never.
+    "accountExpires": lambda value: value.isdigit() and 0 < int(value[:20]) < (time.time() + 11644473600) * 1e7,
+    "krbPrincipalExpiration": lambda value: value < time.strftime("%Y%m%d%H%M%S", time.gmtime()).encode(),  # FreeIPA
 }
 _BUSY = (Code.BUSY, Code.UNAVAILABLE, Code.OTHER, Code.OPERATIONS_ERROR)
 
@@ -67,7 +72,7 @@ class _Connection:
         self._protocol.search_request(base, scope, size_limit=most, filter=wanted, attributes=list(attributes))
         result, entries = await self._answer(sansldap.SearchResultDone)
         if result.result_code == Code.SIZE_LIMIT_EXCEEDED or len(entries) > most:
-            raise Denied(f"more than {len(entries)} entries below {base} match")
+            raise Denied(f"more than {len(entries)} entries below {base} match, or than the server's size limit")
         if result.result_code != Code.SUCCESS:
             raise Away(f"{base} cannot be searched ({_told(result)}); is it there, and may bind_dn read it?")
         return entries
@@ -144,10 +149,8 @@ class Ldap(Directory):
         async def ask(server: Endpoint) -> None:
             async with self._searching(server) as connection:
                 await connection.search(self.settings.groups, None, ["1.1"], scope=SearchScope.BASE)
-                try:
-                    await self._require_anybody(connection)
-                except Denied as error:
-                    raise Away(str(error)) from error
+                await self._require_anybody(connection)
+                await self._require_decided(connection, self.settings.people)
 
         await asyncio.gather(*(self._first(ask, [server]) for server in self.servers), return_exceptions=True)
 
@@ -164,20 +167,23 @@ class Ldap(Directory):
             raise Denied(f"the account is disabled in LDAP ({marks[0]})")
         dn = entry.object_name
         if self._filter is not None and not await connection.search(dn, self._filter, ["1.1"], scope=SearchScope.BASE):
-            await self._require_anybody(connection)
+            await self._require_decided(connection, dn)
             raise Denied(f"{dn} does not match [{self.table}] filter")
         return dn, spelled[0]
 
     async def _require_anybody(self, connection: _Connection) -> None:
-        """A misspelt attribute matches nobody, which must not look as if everybody had left. Raises Away, Denied."""
+        """A misspelt attribute matches nobody, which must not look as if everybody had left. Raises Away."""
         named, people = FilterPresent(self.settings.name), self.settings.people
-        if await connection.has(people, named if self._filter is None else FilterAnd([named, self._filter])):
-            return
         if await connection.has(people, named):
-            raise Away(f"nobody below {people} matches [{self.table}] filter; is each attribute in it spelt right?")
+            return
         if await connection.has(people, FilterEquality("objectClass", b"person")):
             raise Away(f"nobody below {people} has {self.settings.name}; look at [{self.table}] name")
-        raise Denied(f"LDAP shows nobody below {people}; may bind_dn read the people there?")
+        raise Empty(f"it shows nobody below {people}; may bind_dn read the people there?")
+
+    async def _require_decided(self, connection: _Connection, base: str) -> None:
+        """With a misspelt attribute neither a filter nor its negation matches (RFC 4511, 4.5.1.7). Raises Away."""
+        if (own := self._filter) is not None and not await connection.has(base, FilterOr([own, FilterNot(own)])):
+            raise Away(f"it cannot decide [{self.table}] filter; is each attribute spelt right, and readable?")
 
     async def _groups(self, connection: _Connection, dn: str, name: bytes) -> tuple[str, ...]:
         """Those of RFC 4519 and of RFC 2307 that have the person, and the groups that have these."""

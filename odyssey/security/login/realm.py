@@ -62,11 +62,15 @@ class Realm:
         if not answer.strip() or "\0" in answer:  # RADIUS pads with NUL, and C ends a text at it
             raise Denied("the password is empty, or has a NUL")
         known = await self._in_ldap(name)
-        if known is not None and self.ldap is not None and self.ldap.settings.passwords:
-            await self.ldap.authenticate(known, answer)
-            return Vouched(known, "ldap")
-        assert self.radius is not None
-        said = await self.radius.authenticate(name, answer, address, to)
+        try:
+            if known is not None and self.ldap is not None and self.ldap.settings.passwords:
+                await self.ldap.authenticate(known, answer)
+                return Vouched(known, "ldap")
+            assert self.radius is not None
+            said = await self.radius.authenticate(name, answer, address, to)
+        except Away as error:
+            error.tried = True
+            raise
         if isinstance(said, Challenge):
             return said
         return Vouched(known or await self._in_radius(name) or self._own(Person(said.groups)), "radius", said.seconds)

@@ -12,9 +12,7 @@ from collections import defaultdict
 
 from odyssey.security.login.directory import Away, Denied, blocking
 from odyssey.security.login.realm import Realms
-from odyssey.security.sessions import SAVE_SECONDS, Session, Sessions
-from odyssey.state.store import StoreError
-from rdmp.hub import Hub
+from odyssey.security.sessions import Session, Sessions
 
 AT_ONCE = 8
 """People about whom one directory is asked at the same time."""
@@ -26,11 +24,10 @@ _log = logging.getLogger(__name__)
 class Refresher:
     """What it hears counts at once, and is stored afterwards: a store that is away keeps nobody's rights alive."""
 
-    def __init__(self, realms: Realms, sessions: Sessions, hub: Hub, seconds: float) -> None:
+    def __init__(self, realms: Realms, sessions: Sessions, seconds: float) -> None:
         """A round begins every so many `seconds`, and at once after a start or a takeover."""
         self._realms = realms
         self._sessions = sessions
-        self._hub = hub
         self._seconds = seconds
 
     async def run(self) -> None:
@@ -41,14 +38,12 @@ class Refresher:
             try:
                 await self.once()
                 well = not any(self._realms.alarms())
-            except (StoreError, TimeoutError) as error:
-                _log.warning("what the directories said counts, and is stored later: %r", error)
             except Exception:  # the loop must outlive whatever one round meets
                 _log.exception("reading the groups again failed")
             await asyncio.sleep(began + (self._seconds if well else min(self._seconds, RETRY_SECONDS)) - loop.time())
 
     async def once(self) -> None:
-        """One round. Raises StoreError, TimeoutError."""
+        """One round."""
         people: dict[tuple[str, str], dict[str, list[Session]]] = defaultdict(lambda: defaultdict(list))
         cards: dict[str, list[Session]] = defaultdict(list)
         for one in self._sessions.current():
@@ -61,8 +56,6 @@ class Refresher:
             self._realms.check(), *(self._people(*where, names) for where, names in people.items()),
             *(self._cards(realm, sessions) for realm, sessions in cards.items()),
         )  # fmt: skip
-        async with asyncio.timeout(SAVE_SECONDS):
-            await self._sessions.save(self._hub.identity.subject)
 
     async def _people(self, realm: str, kind: str, people: dict[str, list[Session]]) -> None:
         left = random.sample(list(people), len(people))  # so that nobody is always behind one whose question fails

@@ -114,9 +114,9 @@ class SignIn:
         try:
             yield
         except (Away, TimeoutError) as error:
-            public = getattr(error, "public", "") or AWAY
-            self._recorder.sign_in(name, address, "failed", str(error) or f"no answer in {SIGN_IN_SECONDS:g} s")
-            raise _marked(RpcError("directory_away", public)) from error
+            away = error if isinstance(error, Away) else Away(f"no answer within {SIGN_IN_SECONDS:g} s")
+            self._recorder.sign_in(name, address, "failed", str(away), tried=away.tried)
+            raise _marked(RpcError("directory_away", away.public or AWAY)) from error
         except _Refusal as error:
             self._recorder.sign_in(name, address, "refused", error.reason, tried=True)
             raise _marked(error) from None
@@ -175,6 +175,8 @@ class SignIn:
         """The verdict on an attempt, which is counted before that is known: else all guesses at once would be tried."""
         name, place, now = begun.name, rate_key(begun.address), time.monotonic()
         counts = list(zip(self._limiters, (f"{name} {place}", begun.address, f"user/{name}"), strict=True))
+        if begun.card is not None:  # nobody guesses a signature, so nobody can lock a card out
+            counts = counts[1:2]
         for limiter, key in counts:
             if delay := limiter.wait(key, now):
                 text = f"too many wrong passwords for {name}, or from {place}; wait {delay + 0.5:.0f} s"
@@ -183,8 +185,8 @@ class SignIn:
         try:
             said = await (self._by_password if begun.card is None else self._by_card)(begun, params)
             free = (2 if begun.challenge else 1) if isinstance(said, Vouched) else 0
-        except Away:
-            free = 1
+        except Away as error:
+            free = int(not error.tried)
             raise
         finally:
             for limiter, key in counts:

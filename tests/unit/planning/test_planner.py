@@ -250,8 +250,8 @@ def test_a_network_does_not_leave_under_a_node_that_cannot_be_retired(wish: Wish
 def test_a_running_plan_tells_what_it_will_place() -> None:
     made = plan(snapshot(), apply_platform(shop()).goal(snapshot()))
     names = ("app-1", "app-2", "app-3", "db-1", "lb-1")
-    networks = [f"network/shop/{name}" for name in ("app", "db", "lb")]
-    assert sorted(made.placements()) == [*networks, *(f"node/shop-{name}" for name in names), "platform/shop"]
+    placed = sorted(key for key in made.placements() if key.startswith(("node/", "platform/")))
+    assert placed == [*(f"node/shop-{name}" for name in names), "platform/shop"]
     beside = snapshot(pending=made.placements())
     assert len(beside.pending) == 5 and not beside.nodes
 

@@ -12,6 +12,7 @@ from odyssey.model.quota import Amount, charged
 from odyssey.model.revisions import DONE
 from odyssey.planning.goals import RunGoal, ScaleGoal, StartGoal, WithdrawGoal, plan
 from odyssey.planning.steps import Plan, PlanRefused
+from odyssey.services import Wish
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.deciding.test_scaling import APP, CPU, Loaded, scaling
 from tests.unit.planning.wishes import add_nodes, apply_platform, scale_network, set_inventory
@@ -106,11 +107,22 @@ def test_a_large_node_that_outlives_its_rollout_is_charged_as_large() -> None:
     assert charged(world.state, "shop").memory == 2000
 
 
-def test_two_calls_at_once_do_not_get_the_same_room() -> None:
-    limit(world := running(shop()), nodes=6)
-    first = plan(world.state, ScaleGoal("shop", "app", 4))
+@pytest.mark.parametrize("first", [
+    scale_network("shop", "app", 4), apply_platform(platform({**shop()["networks"], "new": network(3)})),
+    apply_platform(shop(resources={"cpus": 0.5, "memoryMiB": 160})),
+])  # fmt: skip
+def test_two_calls_at_once_do_not_get_the_same_room(first: Wish) -> None:
+    limit(world := running(shop()), memoryMiB=768)
+    under_way = plan(world.state, first.goal(world.state))
     with pytest.raises(PlanRefused, match="quota"):
-        plan(world.state.expecting(first.placements()), ScaleGoal("shop", "db", 2))
+        plan(world.state.expecting(under_way.placements()), ScaleGoal("shop", "db", 2))
+
+
+def test_a_network_that_drains_to_nothing_holds_up_no_repair_of_another() -> None:
+    limit(world := running(shop()), nodes=1)
+    world.wish(apply_platform(platform({"app": network(1, count=3), "db": network(2)})))
+    world.carry_out(plan(world.state, ScaleGoal("shop", "app", 0)).steps[0])
+    world.reach(StartGoal("shop", "db", ("shop-db-2",), "repair", 1))
 
 
 def test_thresholds_grow_a_network_up_to_the_quota_and_say_so() -> None:
