@@ -74,7 +74,8 @@ class Attempt:
             for container in await self.world.containers():
                 if container.node and container.node not in self.before:
                     return container.host
-        raise WorldError(f"no container of a new node appeared within {MOMENT_TIMEOUT:g} s for call {self.call}")
+        said = "\n".join(self.lines)
+        raise WorldError(f"no container of a new node appeared within {MOMENT_TIMEOUT:g} s; odysseyctl said:\n{said}")
 
     async def abandon(self) -> None:
         """The caller is gone as well: what counts is what it can find out by repeating the call."""

@@ -70,7 +70,10 @@ class ConnectionOptions:
 def _own_folder(role: str) -> Path:
     from rdmp.enrolment import default_folder  # it needs much that the Unix socket does not
 
-    return default_folder(role)
+    try:
+        return default_folder(role)
+    except RuntimeError as error:
+        raise Failure("you have no home directory: set HOME, or name --pki or --socket", Exit.USAGE) from error
 
 
 def remembered(folder: Path) -> dict[str, str]:

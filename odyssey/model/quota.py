@@ -97,9 +97,12 @@ def growth(
     Both ways to charge are asked. Scaling to 0 is never refused, and raises the strict one: by that alone, a platform
     could earn the right to stay above its quota, again and again.
     """
+    quota = quota_of(before, platform)
     for lenient in (False, True):
         peak = Amount.largest(charged(state, platform, counts, lenient=lenient) for state in states)
-        if over := excess(quota_of(before, platform), peak, charged(before, platform, lenient=lenient)):
+        if not excess(quota, peak, Amount()):  # the usual case, for which an admission waits
+            return None
+        if over := excess(quota, peak, charged(before, platform, lenient=lenient)):
             return over
     return None
 

@@ -32,6 +32,7 @@ from rdmp.participant_table import Meta, Write
 from rdmp.rpc import RpcError
 from tests.integration.orchestra import HOSTS, IMAGE, INVENTORY, Orchestra, Recorder
 from tests.integration.stores import Stores
+from tests.integration.test_orchestrator_roles import somebody
 from tests.unit.agents.fake_driver import FakeDriver
 from tests.unit.planning.worlds import network, platform
 from tests.waiting import until
@@ -229,8 +230,9 @@ async def test_who_may_only_read_gets_no_export(tmp_path: Path) -> None:
     alone = Orchestra(tmp_path)
     alone.roles = {"operator": {"subjects": ["operator/*"], "allow": [{"services": ["@reading"]}]}}
     await alone.start()
-    with pytest.raises(RpcError, match="no permission"):
-        await alone.ask("store.export")
+    async with somebody(alone, "ann", "operator") as client:
+        with pytest.raises(RpcError, match="no permission"):
+            await client.call("store.export")
     await alone.stop()
 
 
