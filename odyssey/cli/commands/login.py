@@ -75,7 +75,7 @@ def login(
     if name is None:
         raise click.UsageError("say who you are: odysseyctl login NAME")
     if card is None:  # else a PIN in a script would go to the directory as a password
-        card = "card" in before and name == before.get("name")
+        card = "card" in before and name.lower() == before.get("name", "").lower()
     if (module or token) and not card:
         raise click.UsageError("--module and --token are for --card")
     endpoints = _endpoints(server, app.connection.server, before.get("enrolment"))
@@ -84,7 +84,7 @@ def login(
         check_folder(folder, "user")
         make_private_directory(folder)
         if not before:  # from now on --pki means this person: if this fails, no command goes by the socket as root
-            signin.remember(folder, name, endpoints, library)
+            signin.remember(folder, name, endpoints, None)
         talk = signin.Conversation(name, endpoints, signin.trusted(folder, endpoints, ca_pin), keys.new_key())
         said = talk.by_card(SmartCard(library, token)) if card else talk.by_password()
         with _replacing(folder, app.connection.server):
