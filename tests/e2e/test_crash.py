@@ -150,6 +150,7 @@ async def test_odysseyd_that_is_stopped_in_an_orderly_way_comes_back(shop: World
 
 async def test_a_repeated_call_id_is_the_same_call(shop: World) -> None:
     first = await shop.ctl("node", "add", f"{shop.platform}/app", "--id", "e2e-same")
+    await shop.settled()  # the standby node is refilled after the answer
     nodes = await shop.nodes("app")
     again = await shop.ctl("node", "add", f"{shop.platform}/app", "--id", "e2e-same")
     assert first.code == again.code == 0
