@@ -274,6 +274,8 @@ async def test_a_call_runs_although_its_caller_left_while_it_was_being_stored(wo
 async def test_calls_beyond_the_limit_leave_nothing(world: World) -> None:
     await world.apply(platform({"app": network(1)}))
     world.runner.may_go_on.clear()
+    begun: list[str] = []  # a call is stored before it takes its place
+    world.engine.on_start.append(lambda work: begun.append(work.call.id))
     running = [
         asyncio.create_task(
             world.call("addPlatform", f"p{number}", {"document": platform({"a": network(number)}, f"p{number}")})
@@ -281,15 +283,15 @@ async def test_calls_beyond_the_limit_leave_nothing(world: World) -> None:
         for number in (5, 6)
     ]
     async with asyncio.timeout(PATIENCE):
-        while not {"p5", "p6"} <= set(kept := await world.kept()):
+        while not {"p5", "p6"} <= set(kept := await world.kept()) & set(begun):
             await asyncio.sleep(0.01)
-    for number in range(3):
-        with pytest.raises(RpcError) as refused:
-            await world.call("addNode", f"more-{number}", add())
-        assert refused.value.code == "too_many_calls"
-    assert await world.kept() == kept
-    world.runner.may_go_on.set()
-    await asyncio.gather(*running, return_exceptions=True)
+        for number in range(3):
+            with pytest.raises(RpcError) as refused:
+                await world.call("addNode", f"more-{number}", add())
+            assert refused.value.code == "too_many_calls"
+        assert await world.kept() == kept
+        world.runner.may_go_on.set()
+        await asyncio.gather(*running, return_exceptions=True)
 
 
 async def test_an_id_whose_answer_is_no_longer_kept_is_not_used_for_something_else(world: World) -> None:
