@@ -9,10 +9,13 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from odyssey.security import sessions
+from odyssey.security.login import refresh
+from odyssey.security.login.ldap import Ldap
 from odyssey.security.login.signin import WRONG
 from odyssey.state.sqlite import SqliteStore
 from odyssey.state.store import StoreError
@@ -195,6 +198,24 @@ async def test_a_replica_stands_in(slapd: Slapd) -> None:
         assert alarm["severity"] == "minor" and "nothing listens" in alarm["text"]
 
 
+async def test_only_a_round_that_missed_somebody_is_repeated_early(
+    slapd: Slapd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(refresh, "RETRY_SECONDS", 0.05)
+    table = slapd.table(urls=[f"ldaps://127.0.0.1:{free_port()}", slapd.url])
+    async with running(ldap=table, login={"refresh": 3600}) as site:
+        alice = await site.enter("alice")
+        slapd.leave("alice", "netops")
+        with patch.object(Ldap, "check", autospec=True, side_effect=Ldap.check) as checks:
+            await until(lambda: checks.call_count > 3, "the dead replica is tried again")
+        assert await site.refusal(alice) is None, "nobody was asked about meanwhile"
+        with slapd.away():
+            await site.stop()
+            await site.start()
+            await until(lambda: site.alarms("directory"))
+        await site.becomes(alice, "forbidden")
+
+
 async def test_nobody_at_all_counts_only_when_every_replica_says_so(slapd: Slapd, tmp_path: Path) -> None:
     with Slapd(tmp_path / "replica") as replica:
         slapd.ca.write_text(slapd.ca.read_text() + replica.ca.read_text())
@@ -206,6 +227,7 @@ async def test_nobody_at_all_counts_only_when_every_replica_says_so(slapd: Slapd
             for name in ("bob", "alice"):
                 slapd.dismiss(name)
             await site.becomes(alice, ENDED)
+            assert "sessions end" in (await site.alarms("directory"))[0]["text"]
 
 
 async def test_wrong_settings_are_named_and_end_no_session(site: Site, slapd: Slapd, tmp_path: Path) -> None:

@@ -62,6 +62,7 @@ class Fault:
     reason: str
     since: float
     last: float
+    empty: bool = False
 
 
 class Directory(ABC):
@@ -107,7 +108,7 @@ class Directory(ABC):
         reason, now, before = self._reason(error), time.time(), self.faults.get(server)
         if before is None or before.reason != reason:
             _log.warning("[%s] %s: %s", self.table, place(server), reason)
-        self.faults[server] = Fault(reason, before.since if before else now, now)
+        self.faults[server] = Fault(reason, before.since if before else now, now, isinstance(error, Empty))
         return reason
 
     def _reason(self, error: Exception) -> str:

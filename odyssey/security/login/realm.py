@@ -122,7 +122,8 @@ class Realm:
         """One for each server that does not answer, and for files of cards that are of no use."""
         for one in self.directories.values():
             lost = len(one.faults) == len(one.servers)
-            follows = "nobody signs in by it, and sessions keep their groups" if lost else "another one stands in"
+            sessions = "end" if all(fault.empty for fault in one.faults.values()) else "keep their groups"
+            follows = f"nobody signs in by it, and sessions {sessions}" if lost else "another one stands in"
             clears = "; only a sign-in shows that it is mended" if one is self.radius else ""
             for server, fault in one.faults.items():
                 yield Alarm(

@@ -17,7 +17,7 @@ from odyssey.security.sessions import Session, Sessions
 AT_ONCE = 8
 """People about whom one directory is asked at the same time."""
 RETRY_SECONDS = 15.0
-"""Until the next round, while something is wrong."""
+"""Until a server that failed is tried again, and a round that missed somebody is repeated."""
 _log = logging.getLogger(__name__)
 
 
@@ -33,17 +33,22 @@ class Refresher:
     async def run(self) -> None:
         """Loop until cancelled."""
         loop = asyncio.get_running_loop()
+        due = loop.time()
         while True:
-            began, well = loop.time(), False
+            began = loop.time()
             try:
-                await self.once()
-                well = not any(self._realms.alarms())
+                if began < due:  # a replica that is down must not multiply the work of the one that stands in
+                    await self._realms.check()
+                elif await self.once():
+                    due = began + self._seconds
             except Exception:  # the loop must outlive whatever one round meets
                 _log.exception("reading the groups again failed")
-            await asyncio.sleep(began + (self._seconds if well else min(self._seconds, RETRY_SECONDS)) - loop.time())
+            soon = began + min(self._seconds, RETRY_SECONDS)
+            wake = soon if due <= began else min(soon, due) if any(self._realms.alarms()) else due
+            await asyncio.sleep(wake - loop.time())
 
-    async def once(self) -> None:
-        """One round."""
+    async def once(self) -> bool:
+        """One round; returns whether there was an answer about everybody."""
         people: dict[tuple[str, str], dict[str, list[Session]]] = defaultdict(lambda: defaultdict(list))
         cards: dict[str, list[Session]] = defaultdict(list)
         for one in self._sessions.current():
@@ -52,15 +57,16 @@ class Refresher:
                 people[realm, one.directory][name].append(one)
             if one.card:
                 cards[realm].append(one)
-        await asyncio.gather(
+        _, *answered = await asyncio.gather(
             self._realms.check(), *(self._people(*where, names) for where, names in people.items()),
             *(self._cards(realm, sessions) for realm, sessions in cards.items()),
         )  # fmt: skip
+        return all(answered)
 
-    async def _people(self, realm: str, kind: str, people: dict[str, list[Session]]) -> None:
+    async def _people(self, realm: str, kind: str, people: dict[str, list[Session]]) -> bool:
         left = random.sample(list(people), len(people))  # so that nobody is always behind one whose question fails
 
-        async def ask() -> None:
+        async def ask() -> bool:
             with contextlib.suppress(Away):
                 while left:
                     name = left.pop()
@@ -70,13 +76,18 @@ class Refresher:
                         self._sessions.regroup(people[name], (await self._realms.all[realm].look_up(kind, name)).groups)
                     except Denied as error:
                         self._sessions.void(people[name], str(error))
+                return True
+            return False
 
-        await asyncio.gather(*(ask() for _ in range(AT_ONCE)))
+        return all(await asyncio.gather(*(ask() for _ in range(AT_ONCE))))
 
-    async def _cards(self, realm: str, sessions: list[Session]) -> None:
+    async def _cards(self, realm: str, sessions: list[Session]) -> bool:
         cards = self._realms.all[realm].cards if realm in self._realms.all else None
         if cards is None:
-            return self._sessions.void(sessions, "cards are no longer configured")
+            self._sessions.void(sessions, "cards are no longer configured")
+            return True
         with contextlib.suppress(Away):
             revoked = await blocking(functools.partial(cards.revoked, [one.card for one in sessions]))
             self._sessions.void([one for one in sessions if one.card in revoked], "its card counts no more")
+            return True
+        return False
