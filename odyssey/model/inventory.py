@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Any
 
@@ -186,6 +186,7 @@ class Switch:
     reflects: str | None = None
     owned_ports: Ranges | None = None
     native_vlan: int | None = None
+    labels: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def facts(self) -> ProfileFacts:
@@ -335,6 +336,7 @@ def _switch(name: str, document: Mapping[str, Any]) -> Switch:
         reflects=document.get("reflects"),
         owned_ports=Ranges.parse(document["ownedPorts"]) if "ownedPorts" in document else None,
         native_vlan=agent["nativeVlan"] if PROFILES[document["profile"]].native_vlan else None,
+        labels=document.get("labels", {}),
     )
 
 
