@@ -26,6 +26,7 @@ from odyssey.api.inside import Inside
 from odyssey.api.names import Names
 from odyssey.api.orchestrators import Orchestrators
 from odyssey.api.people import People
+from odyssey.api.pools import Enrolment, Pools
 from odyssey.api.queries import Queries
 from odyssey.api.renewals import Renewals
 from odyssey.api.roles import AccessRole, roles_from_documents
@@ -115,6 +116,7 @@ class Leader:
         self._wire_audit()
         self._wire_standbys()
         self._wire_security()
+        self._wire_pools()
         self._wire_restoring()
         self._wire_renewal()
         self.api.open(self.parts, forwarding(self.questions), self.inside)
@@ -228,6 +230,16 @@ class Leader:
         tokens = JoinTokens(TokenStore(self.store), config.cluster, self.issuer.pin, revoked=self.revocations)
         self.tokens = tokens if config.ca_dir else None
         self.parts.append(Joining(self.tokens, self.orchestrators.enrolment, lambda: self.issuer.trust.urgent))
+
+    def _wire_pools(self) -> None:
+        pools = Pools(self.engine.seen, lambda: self.engine.waits, self.questions)
+        enrolment = Enrolment(
+            self.view, self.store, self.hub, self.questions, self.tokens, self.revocations, self.halt,
+            lambda: self.issuer.trust.urgent,
+        )  # fmt: skip
+        self.parts += [pools, enrolment]
+        self.works.append(enrolment.run)
+        self.alarms.sources.append(pools.alarms)
 
     def _wire_restoring(self) -> None:
         store, view, hub, limits = self.store, self.view, self.hub, self.config.limits

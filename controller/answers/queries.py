@@ -74,7 +74,8 @@ class Queries:
             case "cabling":
                 return self.cabling(params.get("hosts", {}))
             case "heard":
-                found, unasked = await heard(self._switches, self._switches.target.intent, params["host"])
+                intent = self._switches.target.intent
+                found, unasked = await heard(self._switches, intent, params["host"], params.get("machine"))
                 return {"heard": found, "unasked": unasked}
             case "probe":
                 return await self._probes.run(params, progress)

@@ -102,7 +102,7 @@ def _hosts(compilation: Compilation, inventory: Inventory) -> dict[str, Json]:
     found: dict[str, Json] = {name: _station(host) | {"nodes": []} for name, host in inventory.hosts.items()}
     for node, binding in sorted(compilation.intent.bindings.items()):
         one = {"node": node, "network": binding.network, "phase": binding.phase.value, "address": str(binding.address)}
-        found[binding.host]["nodes"].append(one)
+        found[binding.host]["nodes"].append(one | ({"machine": binding.machine} if binding.machine else {}))
     return found
 
 

@@ -24,13 +24,16 @@ ICMP, ECHO_REQUEST = 1, 8
 SMALLEST_FRAME = 60  # bytes, without the check sum
 
 
-async def heard(switches: Switches, intent: Intent, host: str) -> tuple[bool | None, list[str]]:
+async def heard(
+    switches: Switches, intent: Intent, host: str, machine: str | None = None
+) -> tuple[bool | None, list[str]]:
     """Tell whether the host's ports receive anything; None if its switches or nodes cannot be asked.
 
     With it the switches that did not tell: a node answers by the cable that it prefers, so they may have the answer.
+    With a `machine` only the nodes in that are asked.
     """
     inventory = intent.inventory
-    nodes = [binding for binding in intent.bindings.values() if binding.host == host][:ASKED]
+    nodes = [one for one in intent.bindings.values() if one.host == host and machine in (None, one.machine)][:ASKED]
     if inventory is None or host not in inventory.hosts or not nodes:
         return None, []
     ports = {port for port in inventory.hosts[host].ports if switches.connection(port.switch) is not None}

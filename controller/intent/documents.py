@@ -218,4 +218,5 @@ def _parse_binding(_key: str, value: Mapping[str, Any]) -> Binding:
         host=value["host"],
         phase=Phase(value["phase"]),
         address6=_address6(value.get("address6")),
+        machine=value.get("machine"),
     )

@@ -286,6 +286,8 @@ class Binding:
     host: str
     phase: Phase
     address6: IPv6Address | None = None
+    machine: str | None = None
+    """The virtual machine of its host in which it runs; no entry depends on that."""
 
     def address_of(self, family: Family) -> Address | None:
         """Return its address in a family."""

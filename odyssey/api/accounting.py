@@ -16,13 +16,13 @@ from odyssey.state.store import encode
 
 QUESTIONS = (
     *READING, "bus.status", "bus.peers", "bus.tx", "secret.hosts", "audit.head", "audit.read",
-    "certificate.watch", "standby.report", "store.compare", "web.announce", "session.call",
+    "certificate.watch", "standby.report", "store.compare", "web.announce", "session.call", "machine.ready",
 )  # fmt: skip
 """They change nothing, unless their `effect` says so. What `session.call` leads to is a call of its own."""
 OWN_RECORDS = frozenset({
     "service.call", "secret.set", "token.create", "tx.resolve", "audit.sign", "audit.archive", "ca.revoke", "ca.rotate",
     "certificate.renew", "session.create", "session.open", "session.close", "session.end", "store.doubt",
-    "store.settle", "login.end",
+    "store.settle", "login.end", "machine.token",
 })  # fmt: skip
 """They put their record into the commit that does the deed; of a link that is its sign-in."""
 _ON = ("platform", "network", "node", "switch", "host", "role", "name", "subject", "id")

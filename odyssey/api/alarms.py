@@ -110,7 +110,8 @@ class Alarms:
         await self._all_back()
         before = dict(self._view.documents)
         connected = frozenset(self._hub.connected("agent", *PARTICIPANTS))
-        hosts = [name for name in self._view.documents.get("inventory", {}).get("hosts", {}) if name in connected]
+        inventory = self._view.state().inventory
+        hosts = [name for name in (inventory.hosts if inventory else ()) if name in connected]
         questions = asyncio.gather(
             self._ask(CONTROLLER, "fabric"), self._ask(NETCONF, "devices"),
             *(self._ask(host, "observe") for host in hosts),

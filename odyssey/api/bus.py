@@ -153,7 +153,8 @@ def _may_give_up(entry: Entry, awaited: tuple[str, ...], params: Params) -> tupl
 
 
 def _runs_program(record: TxRecord) -> bool:
-    """Whether a transaction is not decided before some program has ended, which may take hours."""
+    """Whether a transaction waits for a machine to boot, or for some program to end, which may take hours."""
     parts = (operation["prepare"] or {} for operation in record.participants.values())
     specs = (spec for part in parts for spec in part.get("start", ()))
-    return record.state == "preparing" and any((spec.get("health") or {}).get("type") == "task" for spec in specs)
+    runs = any((spec.get("health") or {}).get("type") == "task" for spec in specs)
+    return record.state == "preparing" and (runs or any(key.startswith("machine/") for key in record.changes))

@@ -12,6 +12,7 @@ from typing import Any
 from odyssey.api.alarms import Alarms
 from odyssey.api.method import Answer, Asked, Params, answers
 from odyssey.api.roles import AccessRole, Permission, authorise
+from odyssey.model.inventory import Host
 from odyssey.model.naming import wanted_document
 from odyssey.model.platform import RESOURCES
 from odyssey.model.quota import charged, quota_of
@@ -161,24 +162,24 @@ class Queries:
         return {"hosts": self._hosts()}
 
     def _hosts(self) -> list[Answer]:
-        known = self._view.documents.get("inventory", {}).get("hosts", {})
+        inventory = self._view.state().inventory
+        known = inventory.hosts if inventory is not None else {}
         agents = {peer.name: peer for peer in self._hub.peers() if peer.role == "agent"}
         ended = {one.identity.name: one for one in self._hub.shut_out() if one.identity.role == "agent"}
         names = sorted({*known, *agents, *ended})
         return [self._host(name, known.get(name), agents.get(name), ended.get(name)) for name in names]
 
-    def _host(
-        self, name: str, declared: Mapping[str, Any] | None, peer: PeerInfo | None, ended: Certificate | None
-    ) -> Answer:
+    def _host(self, name: str, declared: Host | None, peer: PeerInfo | None, ended: Certificate | None) -> Answer:
         shown = ended if peer is None else peer.certificate
         certificate = {"ends": shown.ends, "days": shown.days_left(time.time())} if shown is not None else None
         nodes = [node for node in self._view.values("node/") if node["host"] == name]
-        resources = [self._resources(node) for node in nodes]
+        machines = [one for one in self._view.values("machine/") if one["within"] == name]
+        resources = [*map(self._resources, nodes), *machines]
         return {
             "host": name, "connected": peer is not None, "since": peer.since if peer else None,
             "certificate": certificate, "inventory": declared is not None, **self._use(name),
-            "labels": (declared or {}).get("labels", {}),
-            "capacity": (declared or {}).get("capacity", {}), "nodes": sorted(node["node"] for node in nodes),
+            **_declared(declared), "nodes": sorted(node["node"] for node in nodes),
+            **({"machines": [one["machine"] for one in machines]} if machines else {}),
             "used": {
                 "nodes": len(nodes), "cpus": round(sum(item["cpus"] for item in resources), 3),
                 "memoryMiB": sum(item["memoryMiB"] for item in resources),
@@ -187,10 +188,10 @@ class Queries:
 
     def _use(self, host: str) -> Answer:
         """How a host is used, and what may still run there since it was lost."""
-        use = self._view.documents.get(f"host/{host}", {})
+        use = self._view.state().use(host)
         fenced = [node["name"] for node in self._view.values("fenced/") if node["host"] == host]
         return {
-            "use": use.get("use", "open"), "useReason": use.get("reason", ""), "fenced": fenced,
+            "use": use.use, "useReason": use.reason, "fenced": fenced,
             "cut": self._cut().get(host),
         }  # fmt: skip
 
@@ -260,6 +261,13 @@ class Queries:
         if found is None:
             raise RpcError("not_found", absent)
         return found
+
+
+def _declared(host: Host | None) -> Answer:
+    if host is None:
+        return {"labels": {}, "capacity": {}}
+    capacity = {"cpus": host.capacity.cpus, "memoryMiB": host.capacity.memory, "nodes": host.nodes}
+    return {"labels": dict(host.labels), "capacity": capacity, **({"within": host.within} if host.within else {})}
 
 
 def _node(node: Mapping[str, Any], observation: Mapping[str, Any] | None) -> Answer:

@@ -197,7 +197,7 @@ class Rotation:
         inventory, state = self._view.documents.get("inventory", {}), self._view.state()
         peers = [peer.certificate for peer in self._hub.peers() if peer.certificate is not None]
         daemons = {
-            *(f"agent/{host}" for host in inventory.get("hosts", ())),
+            *(f"agent/{host}" for host in (*inventory.get("hosts", ()), *state.machines)),
             *(one.identity.subject for one in peers if ROLES[one.identity.role].renews == "itself"),
             *(one for one in self._issuer.trust.present if ROLES[one.partition("/")[0]].renews == "itself"),
             *(f"{role}/{name}" for name in self._hub.left() if (role := reserved_role(name))),

@@ -139,7 +139,9 @@ class Settling:
         seconds = self._all_back - asyncio.get_running_loop().time()
         await self._hub.until(lambda: needed - without <= self._connected(), seconds)
         members, unheard = await self._hear(self._connected() - without, seq)
-        hosts = set(intent["inventory"]["hosts"] if (intent := intent_of(members, records)) else ())
+        intent = intent_of(members, records) or {}
+        hosts = set(intent.get("inventory", {}).get("hosts", ()))
+        hosts |= {one["machine"] for one in below(intent, "binding/").values() if "machine" in one}
         if strangers := sorted(without - needed - self._connected() - hosts):
             raise RpcError("invalid", f"$.without: {strangers[0]} is no member; those are {', '.join(sorted(needed))}")
         if hosts:  # those that have left since the backup are not waited for

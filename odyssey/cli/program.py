@@ -32,9 +32,9 @@ VARIABLE = "_ODYSSEYCTL_COMPLETE"
 """Environment variable by which a shell asks for completions."""
 _COMMANDS = (
     "platform", "network", "rollout", "node", "exec", "run", "logs", "cp", "explain", "volume", "image", "secret",
-    "quota", "host", "deciding", "inventory", "switch", "netconf", "names", "fabric", "path", "events", "tx", "call",
-    "bus", "status", "top", "web", "login", "logout", "whoami", "role", "session", "audit", "store", "ca", "setup",
-    "join", "doctor", "completion",
+    "quota", "host", "pool", "deciding", "inventory", "switch", "netconf", "names", "fabric", "path", "events", "tx",
+    "call", "bus", "status", "top", "web", "login", "logout", "whoami", "role", "session", "audit", "store", "ca",
+    "setup", "join", "doctor", "completion",
 )  # fmt: skip
 """The commands in the order of `--help`; each is a name in the module of `odyssey.cli.commands` that is called so."""
 _ELSEWHERE = {

@@ -68,8 +68,8 @@ class Decision:
 class Decisions:
     """What to pursue now, the most urgent first; and by network why nothing can be done there yet.
 
-    `give_up` are nodes that are being started and that nobody needs any more, and why. `held` are networks whose nodes
-    cannot be replaced now, whatever they are made from.
+    `give_up` are nodes and machines that are being started and that nobody needs any more, by the keys of their
+    documents, and why. `held` are networks whose nodes cannot be replaced now, whatever they are made from.
     """
 
     goals: tuple[Decision, ...] = ()
@@ -352,7 +352,7 @@ def _given_up(outlook: Outlook) -> Iterator[tuple[str, str]]:
     for node in outlook.state.pending.values():
         rollout = outlook.state.rollout(node.key)
         if node.key in outlook.state.networks and node.revision not in (rollout.wanted, rollout.safe):
-            yield node.name, f"revision {rollout.wanted} of {node.key} is wanted by now"
+            yield node_document(node.name), f"revision {rollout.wanted} of {node.key} is wanted by now"
 
 
 def _drained(outlook: Outlook, network: Network) -> Iterator[Decision]:

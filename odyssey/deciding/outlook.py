@@ -68,6 +68,8 @@ class Outlook:
     """By network, when its rollout came into its state."""
     held: Mapping[str, float] = field(default_factory=dict)
     """By network, when its nodes could last not be replaced, whatever they are made from, or nobody looked."""
+    busy: frozenset[str] = frozenset()
+    """Hosts that still keep a node, as their own agents say, or for which a transaction waits."""
 
     def sees(self, node: NodeState) -> NodeSeen:
         """What is known of a node. However well it is, it serves nobody while its host is cut off."""

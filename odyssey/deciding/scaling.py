@@ -35,9 +35,9 @@ class Window:
     blind: float = -math.inf
 
     @classmethod
-    def after(cls, before: Window | None, newest: Recommendation, now: float) -> Window:
+    def after(cls, before: Window | None, newest: Recommendation, now: float, stale: float = STALE) -> Window:
         """The history with one more recommendation. While nobody looked, a measured value may have been anything."""
-        if before is None or now - before.now > STALE:
+        if before is None or now - before.now > stale:
             blind = -math.inf if newest.trigger == "atLeast" else now
             return cls(newest, now, {**(before.last if before else {}), 0: now}, blind)
         begin = now - max(newest.up_after, newest.down_after)

@@ -53,13 +53,13 @@ def verdict(outlook: Outlook, node: NodeState) -> Verdict:
 def _cut_off(outlook: Outlook, node: NodeState, network: Network | None) -> Verdict:
     """Judge a node on a host that nobody reaches."""
     state, use = outlook.state, outlook.state.use(node.host)
-    cut, hosts = state.cut[node.host], state.inventory.hosts if state.inventory is not None else {}
+    cut, hosts = state.cut[node.host], state.inventory.bare if state.inventory is not None else {}
     if use.use == DRAINING and use.stops:
         return Verdict(Kind.LEAVE, f"host {node.host} is {use.text}")
     if network is not None and network.stateful:
         return Verdict(Kind.KEEP, f"{cut}; it stays, because its volume is there")
-    if 2 * len(state.cut) > len(hosts):  # where most switch ports are dead at once, they will soon be back
-        return Verdict(Kind.KEEP, f"{cut}; but {len(state.cut)} of {len(hosts)} hosts are cut off at once")
+    if 2 * (dark := len(state.cut.keys() & hosts)) > len(hosts):  # so many dead ports will soon be back
+        return Verdict(Kind.KEEP, f"{cut}; but {dark} of {len(hosts)} hosts are cut off at once")
     return Verdict(Kind.LEAVE, cut)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from datetime import datetime
 
 from odyssey.model import fabric_alarms
@@ -112,14 +113,16 @@ def _twins(sight: Sight) -> Iterator[Alarm]:
 
 
 def _hosts(sight: Sight) -> Iterator[Alarm]:
-    for host in sight.inventory["hosts"]:
+    for host in (*sight.inventory["hosts"], *sight.machines):
         told = sight.agents.get(host)
         cut = sight.cut(host)
-        drained = sight.documents.get(f"host/{host}", {}).get("use") == EMPTIED
+        uses = (sight.documents.get(f"host/{one}", {}) for one in (host, sight.machines.get(host)))
+        drained = any(use.get("use") == EMPTIED for use in uses)
         if host not in sight.connected and drained and not sight.nodes_on(host):
             continue  # somebody works on it
         if host not in sight.connected:
-            yield _away(sight, host, cut=cut)
+            alarm = _away(sight, host, cut=cut)
+            yield replace(alarm, remedy=_of_machine(sight, host)) if host in sight.machines else alarm
         elif cut:
             text = f"{host} is cut off: none of its cables is up{_carries(sight, host)}"
             remedy = f"look at its network cards and cables: odysseyctl host show {host}"
@@ -132,6 +135,13 @@ def _hosts(sight: Sight) -> Iterator[Alarm]:
             yield Alarm(Severity.MAJOR, f"host/{host}", text, f"on {host}: systemctl restart {unit}")
 
 
+def _of_machine(sight: Sight, machine: str) -> str:
+    """What to do about a virtual machine whose agent is away."""
+    domain = f"odyssey-{sight.inventory['cluster']}-{machine}"
+    again = f"on {sight.machines[machine]}, virsh destroy {domain} boots it anew"
+    return f"odysseyctl pool show tells what libvirt says; {again}; to replace it: odysseyctl host rm {machine} --lost"
+
+
 def _away(sight: Sight, host: str, *, cut: bool) -> Alarm:
     if (fault := sight.shut_out("agent", host)) is not None:
         why, _, remedy = fault.partition("; ")
@@ -140,7 +150,7 @@ def _away(sight: Sight, host: str, *, cut: bool) -> Alarm:
     waiting = _waiting(sight, host)
     more = [f"tx/{one['id']}" for one in waiting]
     waits = f"; {plural(len(waiting), 'transaction')} wait{'s' if len(waiting) == 1 else ''} for it" if waiting else ""
-    if lost := [one for one in sight.left_behind if one["host"] == host]:
+    if lost := [one for one in sight.left_behind if host in (one["host"], sight.machines.get(one["host"]))]:
         return _lost(sight, host, lost, more)
     what = "is away, and its cables are dead" if cut else "is unmanaged: its agent is not connected"
     remedy = "look at its power" if cut else f"on {host}: systemctl restart odyssey-agent; journalctl -u odyssey-agent"
@@ -167,10 +177,13 @@ def _lost(sight: Sight, host: str, nodes: Iterable[Json], more: Iterable[str]) -
 
 
 def _cables(sight: Sight, host: str) -> list[str]:
-    """Both ends of the cables of a host, which are dead with it."""
+    """Both ends of the cables of a host, which are dead with it; and its machines that nobody reaches."""
+    if host in sight.machines:
+        return []
+    inside = [f"host/{name}" for name in sight.machines_of(host) if name not in sight.connected or sight.cut(name)]
     ports = [port_subject(one["switch"], one["port"]) for one in sight.ports_of(host)]
     nics = [f"nic/{host}:{one['nic']}" for one in sight.ports_of(host) if one.get("nic")]
-    return [*(port for port in ports if port in sight.ports), *nics]
+    return [*(port for port in ports if port in sight.ports), *nics, *inside]
 
 
 def _has_data(network: Json) -> bool:
@@ -202,7 +215,7 @@ def _of_host(sight: Sight, host: str, text: str, remedy: str, *, lost: bool, mor
     """An alarm that stands for all that is on a host; `lost` if nobody reaches that."""
     nodes = sight.nodes_on(host)
     ended = _ended(sight, nodes) if lost else []
-    cables = [end for end in _cables(sight, host) if lost or end.startswith("nic/")]
+    cables = [end for end in _cables(sight, host) if lost or not end.startswith("port/")]
     return Alarm(
         Severity.CRITICAL if ended else Severity.MAJOR, f"host/{host}",
         text + (f"; no node is left of {named(ended)}" if ended else ""), remedy, sight.left.get(host),

@@ -2,7 +2,7 @@
 """Nodes that must not share a host.
 
 Two nodes of one host meet in a switch, which has to send the frame out of the port on which it came in. Where a switch
-is not known to do that, nodes that may talk never share a host.
+is not known to do that, nodes that may talk never share a host, nor a hypervisor.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def not_apart(
     """Pairs of nodes of `platforms` that may talk and share a host that cannot carry it; one for each two networks."""
     by_host: dict[str, dict[str, list[str]]] = {}
     for node in nodes:
-        by_host.setdefault(node.host, {}).setdefault(node.key, []).append(node.name)
+        by_host.setdefault(node.within or node.host, {}).setdefault(node.key, []).append(node.name)
     networks = {network.key: network for platform in platforms.values() for network in platform.networks.values()}
     for host, tenants in sorted(by_host.items()):
         reason = why_apart(inventory, host) if host in inventory.hosts else None

@@ -126,6 +126,8 @@ def _of_host(sight: Sight, name: str, examined: Examined) -> Iterator[Finding]:
         text, remedy = f"{name} does not listen for other hosts", f"on {name}: journalctl -u odyssey-agent tells why"
         yield Finding("fault", "other hosts", text, remedy)
     yield from _of_exchange(name, examined.reached.get(name, ()))
+    if name in sight.machines:
+        return  # size and cables are those of its pool and its hypervisor
     if (declared := sight.inventory["hosts"].get(name)) is None:
         yield Finding("warning", "inventory", f"{name} is in no inventory, and gets no node", f"name it: {_APPLY}")
         return

@@ -256,7 +256,7 @@ def running_faults(
         for number, item in enumerate(inventory.hosts[name].attachments):
             tagged = old_tags.get(item.nic, item.tagged)
             if item.tagged != tagged:
-                path = f"$.hosts.{name}.attachments[{number}].tagged"
+                path = f"$.hosts.{inventory.hosts[name].metal}.attachments[{number}].tagged"
                 yield fault(path, item.tagged, f"{tagged}: nodes that run were started with it")
     nodes = (*snapshot.nodes.values(), *snapshot.pending.values())
     for pair in not_apart(inventory, snapshot.platforms, nodes):

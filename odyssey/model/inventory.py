@@ -4,11 +4,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Any
 
 import schemas
+from odyssey.model.machines import LABEL, RESERVED, Machine, Pool, machine_nic
 from odyssey.model.maintenance import Maintenance
 from odyssey.model.profiles import PROFILES, ProfileFacts
 
@@ -103,13 +104,28 @@ class Attachment:
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """A machine with a Docker engine and an agent; `nodes` is how many nodes it may hold."""
+    """A machine with a Docker engine and an agent; it may hold so many `nodes`, and so many virtual `machines`.
+
+    One that is itself a virtual machine stands `within` a hypervisor, and hangs on the switch ports of that.
+    """
 
     name: str
     labels: Mapping[str, str]
     capacity: Resources
     nodes: int
     attachments: tuple[Attachment, ...]
+    machines: int = 0
+    within: str = ""
+
+    @property
+    def metal(self) -> str:
+        """The host that the cables lead to."""
+        return self.within or self.name
+
+    @property
+    def nics(self) -> tuple[str, ...]:
+        """The names of its NICs for nodes."""
+        return tuple(item.nic for item in self.attachments)
 
     def ports_on(self, switch: str) -> tuple[int, ...]:
         """The ports of a switch on which the host hangs."""
@@ -243,7 +259,7 @@ class Fabric:
 
 @dataclass(frozen=True, slots=True)
 class Inventory:
-    """The parsed inventory; `document` is what it was parsed from."""
+    """The parsed inventory; `document` is what it was parsed from. In a snapshot, machines are among its `hosts`."""
 
     document: Mapping[str, Any]
     cluster: str
@@ -251,6 +267,37 @@ class Inventory:
     hosts: Mapping[str, Host]
     resolver: Resolver | None = None
     zones: Zones | None = None
+    pools: Mapping[str, Pool] = field(default_factory=dict)
+
+    @property
+    def bare(self) -> Mapping[str, Host]:
+        """The hosts that are no virtual machines: those of the document."""
+        return {name: host for name, host in self.hosts.items() if not host.within}
+
+    def holding(self, machines: Iterable[Machine]) -> Inventory:
+        """The same with these machines among its hosts, and no others."""
+        bare = self.bare
+        inside = {machine.name: self.host_of(machine) for machine in machines if machine.within in bare}
+        return replace(self, hosts=dict(sorted({**inside, **bare}.items())))
+
+    def host_of(self, machine: Machine) -> Host:
+        """A machine as a host. One whose pool is not known, as after a restore, gets no new node."""
+        outer, pool, shape = self.hosts[machine.within], self.pools.get(machine.pool), machine.shape
+        return Host(
+            machine.name, {**outer.labels, **(pool.labels if pool else {LABEL: machine.pool})},
+            Resources(1000 * shape.cpus, shape.memory - RESERVED), pool.nodes if pool else 0,
+            tuple(replace(item, nic=machine_nic(number)) for number, item in enumerate(outer.attachments)),
+            within=outer.name,
+        )  # fmt: skip
+
+    def hypervisors(self, pool: Pool) -> list[Host]:
+        """The hosts on which machines of a pool may stand."""
+        return [host for host in self.hosts.values() if host.machines and host.matches(pool.on)]
+
+    def possible(self) -> list[Host]:
+        """All hosts, and a machine without a name for each pool on each of its hypervisors."""
+        pairs = ((pool, host) for pool in self.pools.values() for host in self.hypervisors(pool))
+        return [*self.hosts.values(), *(self.host_of(Machine("", one.name, at.name, one.shape)) for one, at in pairs)]
 
     @property
     def allowed(self) -> Mapping[str, frozenset[str]]:
@@ -268,7 +315,8 @@ class Inventory:
         named = document.get("names", {}).get("resolver")
         resolver = Resolver(named["border"], ip_address(named["address"])) if named is not None else None
         zones = Zones.parse(document["names"]) if "zone" in document.get("names", {}) else None
-        return cls(document, document["cluster"], _fabric(document["fabric"]), hosts, resolver, zones)
+        pools = {name: Pool.parse(name, pool) for name, pool in sorted(document.get("pools", {}).items())}
+        return cls(document, document["cluster"], _fabric(document["fabric"]), hosts, resolver, zones, pools)
 
     def switches_of(self, host: str) -> tuple[Switch, ...]:
         """The switches on which a host hangs; names that the fabric does not have are a fault told elsewhere."""
@@ -308,6 +356,7 @@ def _host(name: str, document: Mapping[str, Any]) -> Host:
         attachments=tuple(
             Attachment(item["nic"], _port(item), item.get("tagged", False)) for item in document["attachments"]
         ),
+        machines=int(document.get("machines", 0)),
     )
 
 

@@ -19,6 +19,7 @@ from odyssey.model.fabric_rules import (
 from odyssey.model.faults import by_path, fault
 from odyssey.model.inventory import Fabric, Inventory, SwitchPort
 from odyssey.model.name_rules import zone_faults
+from odyssey.model.pool_rules import pool_faults
 from odyssey.model.snapshot import Snapshot
 from rdmp.roles import reserved_role
 from schemas import Fault
@@ -37,7 +38,8 @@ def inventory_faults(inventory: Inventory, snapshot: Snapshot) -> tuple[Fault, .
         *_host_faults(inventory),
         *attachment_faults(inventory),
         *carried_faults(inventory.fabric, snapshot),
-        *_change_faults(inventory, snapshot),
+        *pool_faults(inventory, snapshot),
+        *_change_faults(inventory.holding(snapshot.machines.values()), snapshot),
     ]
     return by_path(found)
 
@@ -108,11 +110,12 @@ def _change_faults(inventory: Inventory, snapshot: Snapshot) -> Iterator[Fault]:
         yield from _constant_faults(inventory.fabric, before.fabric)
         yield from running_faults(inventory, before, snapshot, by_host)
     for name, nodes in sorted(by_host.items()):
+        if name in snapshot.machines:
+            continue  # it goes as its hypervisor does
         if name not in inventory.hosts:
             yield fault(f"$.hosts.{name}", None, f"this host, because it still has nodes: {_some(nodes)}")
         elif name in before.hosts:
-            old = [item.nic for item in before.hosts[name].attachments]
-            new = [item.nic for item in inventory.hosts[name].attachments]
+            old, new = list(before.hosts[name].nics), list(inventory.hosts[name].nics)
             if old != new:
                 yield fault(f"$.hosts.{name}.attachments", new, f"the NICs {old}, which nodes use: {_some(nodes)}")
 

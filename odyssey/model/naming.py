@@ -159,3 +159,13 @@ def secret_document(key: str) -> str:
 def wanted_document(platform: str) -> str:
     """Key of the document that a platform becomes once its rollouts are over."""
     return f"wanted/{platform}"
+
+
+def machine_document(machine: str) -> str:
+    """Key of the document of a virtual machine, in the orchestrator's state and in that of its hypervisor."""
+    return f"machine/{machine}"
+
+
+def pool_document(pool: str) -> str:
+    """Key of the document that tells how many machines a pool shall have."""
+    return f"pool/{pool}"

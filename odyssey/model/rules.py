@@ -109,9 +109,9 @@ def _scale_faults(network: Network) -> Iterator[Fault]:
 
 
 def _placement_faults(network: Network, inventory: Inventory) -> Iterator[Fault]:
-    fitting = [host for host in inventory.hosts.values() if host.matches(network.labels)]
+    fitting = [host for host in inventory.possible() if host.matches(network.labels)]
     if not fitting:
-        known = sorted({f"{key}={value}" for host in inventory.hosts.values() for key, value in host.labels.items()})
+        known = sorted({f"{key}={value}" for host in inventory.possible() for key, value in host.labels.items()})
         yield fault(
             network_path(network.name, "placement", "labels"),
             dict(network.labels),

@@ -91,6 +91,14 @@ class Sight:
         return self.documents.get("inventory", {"hosts": {}, "fabric": {"switches": {}}})
 
     @cached_property
+    def machines(self) -> Mapping[str, str]:
+        """The hypervisor of each virtual machine."""
+        return {one["machine"]: one["within"] for key, one in self.documents.items() if key.startswith("machine/")}
+
+    def machines_of(self, host: str) -> Sequence[str]:
+        return [name for name, within in self.machines.items() if within == host]
+
+    @cached_property
     def nodes(self) -> Sequence[Json]:
         return [value for key, value in sorted(self.documents.items()) if key.startswith("node/")]
 
@@ -100,6 +108,7 @@ class Sight:
         return [value for key, value in self.documents.items() if key.startswith("fenced/")]
 
     def nodes_on(self, host: str) -> Sequence[Json]:
+        """With those in its machines."""
         return self._nodes_by.get(host, ())
 
     def nodes_of(self, key: str) -> Sequence[Json]:
@@ -111,7 +120,8 @@ class Sight:
         """By host and by network: each of those has alarms, and to go through all nodes for each takes seconds."""
         found = defaultdict(list)
         for node in self.nodes:
-            found[node["host"]].append(node)
+            for host in filter(None, (node["host"], node.get("within"))):
+                found[host].append(node)
             found[f"{node['platform']}/{node['network']}"].append(node)
         return found
 
@@ -180,8 +190,8 @@ class Sight:
         return bool(states) and all(up is False for up in states)
 
     def ports_of(self, host: str) -> Sequence[Json]:
-        """The switch ports on which a host hangs."""
-        found: Sequence[Json] = self.hosts.get(host, {}).get("ports", ())
+        """The switch ports on which a host hangs, or its hypervisor."""
+        found: Sequence[Json] = self.hosts.get(self.machines.get(host, host), {}).get("ports", ())
         return found
 
     def shut_out(self, role: str, name: str) -> str | None:

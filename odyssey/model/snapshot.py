@@ -9,12 +9,16 @@ from ipaddress import IPv4Address
 from typing import Any
 
 from odyssey.model.holdings import Holdings, Volume
+from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.hosts import OPEN, Fenced, HostUse
 from odyssey.model.inventory import Inventory
+from odyssey.model.machines import Machine, PoolState
 from odyssey.model.maintenance import Maintenance
 from odyssey.model.naming import (
     homes_document,
     host_document,
+    machine_document,
+    pool_document,
     revision_document,
     rollout_document,
     secret_document,
@@ -48,6 +52,9 @@ class Snapshot:
 
     `secrets` are those that somebody has set or removed, by ``shop/db-password``.
 
+    `machines` are the virtual ones that were made, `booting` those that are being made, and `pools` tells how many
+    somebody wants.
+
     `cut` are hosts that nobody reaches although their agents answer, and how that is known.
 
     `avoid` are hosts and standby nodes that the plan does without, and why; `hidden` are the platforms of which whoever
@@ -76,6 +83,9 @@ class Snapshot:
     uses: Mapping[str, HostUse] = field(default_factory=dict)
     fenced: Mapping[str, Fenced] = field(default_factory=dict)
     secrets: Mapping[str, Secret] = field(default_factory=dict)
+    machines: Mapping[str, Machine] = field(default_factory=dict)
+    booting: Mapping[str, Machine] = field(default_factory=dict)
+    pools: Mapping[str, PoolState] = field(default_factory=dict)
     cut: Mapping[str, str] = field(default_factory=dict)
     avoid: Mapping[str, str] = field(default_factory=dict)
     hidden: frozenset[str] = frozenset()
@@ -91,10 +101,12 @@ class Snapshot:
 
     def expecting(self, coming: Documents) -> Snapshot:
         """The same, with documents that open transactions would set."""
-        after = Snapshot().folded({key: one for key, one in coming.items() if key.startswith(("node/", "platform/"))})
+        kinds = ("node/", "platform/", "machine/")
+        after = Snapshot().folded({key: one for key, one in coming.items() if key.startswith(kinds)})
+        booting = {name: machine for name, machine in after.machines.items() if name not in self.machines}
         pending = {name: node for name, node in after.nodes.items() if name not in self.nodes}
         intended = {key: one for key, one in coming.items() if key.startswith(WISHES)}
-        return replace(self, pending=pending, coming=after.platforms, intended=intended)
+        return replace(self, pending=pending, coming=after.platforms, intended=intended, booting=booting)
 
     def folded(self, changes: Mapping[str, Mapping[str, Any] | None]) -> Snapshot:
         """What the snapshot is after a decision that sets these documents; None deletes. The index rises by one."""
@@ -104,6 +116,7 @@ class Snapshot:
             "maintenance": dict(self.maintenance), "homes": dict(self.left), "revision": dict(self.revisions),
             "rollout": dict(self.rollouts), "wanted": dict(self.wanted), "host": dict(self.uses),
             "fenced": dict(self.fenced), "secret": dict(self.secrets),
+            "machine": dict(self.machines), "pool": dict(self.pools),
         }  # fmt: skip
         for key, document in changes.items():
             kind, _, name = key.partition("/")
@@ -113,11 +126,14 @@ class Snapshot:
                 tables[kind][name] = _PARSERS[kind](name, document)
             elif kind in tables:
                 tables[kind].pop(name, None)
+        if inventory is not None and any(key.startswith(("inventory", "machine/")) for key in changes):
+            inventory = inventory.holding(tables["machine"].values())
         return replace(
             self, index=self.index + 1, inventory=inventory, platforms=tables["platform"], networks=tables["network"],
             nodes=tables["node"], maintenance=tables["maintenance"], left=tables["homes"],
             revisions=tables["revision"], rollouts=tables["rollout"], wanted=tables["wanted"],
             uses=tables["host"], fenced=tables["fenced"], secrets=tables["secret"],
+            machines=tables["machine"], pools=tables["pool"],
         )  # fmt: skip
 
     def documents(self) -> dict[str, Mapping[str, Any]]:
@@ -136,6 +152,8 @@ class Snapshot:
         documents |= {host_document(name): use.document() for name, use in self.uses.items()}
         documents |= {f"fenced/{place}": node.document() for place, node in self.fenced.items()}
         documents |= {secret_document(key): secret.document() for key, secret in self.secrets.items()}
+        documents |= {machine_document(name): machine.document() for name, machine in self.machines.items()}
+        documents |= {pool_document(name): pool.document() for name, pool in self.pools.items()}
         return documents
 
     def homes(self) -> dict[str, Mapping[str, str]]:
@@ -250,7 +268,17 @@ class Snapshot:
         return frozenset((*network.depends_on, *self.dependents(network.key), *own))
 
     def use(self, host: str) -> HostUse:
-        """How a host is used."""
+        """How a host is used. A machine is drained or cordoned with its hypervisor."""
+        if (machine := self.machines.get(host)) is None:
+            return self._use(host)
+        own = HostUse(EMPTIED, f"pool {machine.pool} lets it go") if machine.leaving else self._use(host)
+        return max(own, self._use(machine.within), key=lambda one: (one.use == EMPTIED, one.stops, one.use != OPEN))
+
+    def leaves(self, host: str) -> bool:
+        """Whether the nodes of a host are to go elsewhere."""
+        return host in self.cut or self.use(host).use == EMPTIED
+
+    def _use(self, host: str) -> HostUse:
         return self.uses.get(host, HostUse())
 
     def closed(self, host: str, *, returning: bool = False) -> str | None:
@@ -310,6 +338,8 @@ _PARSERS: Mapping[str, Callable[[str, Mapping[str, Any]], Any]] = {
     "host": lambda _, document: HostUse.parse(document),
     "fenced": lambda _, document: Fenced.parse(document),
     "secret": lambda _, document: Secret.parse(document),
+    "machine": lambda _, document: Machine.parse(document),
+    "pool": lambda _, document: PoolState.parse(document),
 }
 """How a state document is read, by the first part of its key; the second part is the name that is given."""
 

@@ -70,6 +70,7 @@ class NodeState:
     `weight` is its share of the new connections to the network's service address, beside the weights of the others, and
     `revision` what it was made from. `joined` tells a member of a cluster from a former one of its name; it rises.
     One that drains may `linger`: for so many seconds after it has left DNS the switches let new connections reach it.
+    Where its host is a virtual machine, that stands `within` a hypervisor.
     """
 
     name: str
@@ -88,11 +89,16 @@ class NodeState:
     revision: int = 1
     joined: int = 0
     linger: int = 0
+    within: str = ""
 
     @property
     def lingers(self) -> bool:
         """Whether it is withdrawn, and not yet closed."""
         return self.phase == DRAINING and self.linger > 0
+
+    def is_on(self, host: str) -> bool:
+        """Whether it runs on a host, or in a machine of it."""
+        return host in (self.host, self.within)
 
     @property
     def key(self) -> str:
@@ -119,6 +125,7 @@ class NodeState:
             revision=document.get("revision", 1),
             joined=document.get("joined", 0),
             linger=document.get("linger", 0),
+            within=document.get("within", ""),
         )
 
     def document(self) -> dict[str, Any]:
@@ -140,4 +147,5 @@ class NodeState:
             **({"revision": self.revision} if self.revision != 1 else {}),
             **({"joined": self.joined} if self.joined else {}),
             **({"linger": self.linger} if self.lingers else {}),
+            **({"within": self.within} if self.within else {}),
         }

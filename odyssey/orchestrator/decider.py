@@ -10,11 +10,13 @@ import time
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from odyssey.deciding.decide import Decision, Decisions, decide
+from odyssey.deciding.decide import Decision, decide
 from odyssey.deciding.hosts import frozen
 from odyssey.deciding.needs import missing
 from odyssey.deciding.outlook import Left, NodeSeen, Outlook, Tries
+from odyssey.deciding.pools import Need, tend
 from odyssey.model.naming import network_document, network_key
+from odyssey.model.roster import Roster
 from odyssey.model.sight import NO_QUOTA, NO_ROOM
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import DRAINING, NodeState
@@ -26,7 +28,7 @@ from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.steps import STALE_SECONDS
 from odyssey.orchestrator.witnesses import Witnesses
-from odyssey.planning.goals import StartGoal, TaskGoal, WithdrawGoal
+from odyssey.planning.goals import MakeMachineGoal, StartGoal, TaskGoal, WithdrawGoal
 from odyssey.planning.quotas import QUOTA_PATH
 from odyssey.planning.steps import Fetch
 from odyssey.state.store import StoreError
@@ -36,7 +38,7 @@ from rdmp.rpc import RpcError
 
 _log = logging.getLogger(__name__)
 SUBJECT = "odysseyd"
-TOPICS = ("node.*", "peer.*", "switch.*", "platform.*", "rollout.*", "host.*")
+TOPICS = ("node.*", "peer.*", "switch.*", "platform.*", "rollout.*", "host.*", "pool.*")
 """Events after which it is looked at once."""
 _ADMISSION = ("switch.wanted", "node.admitted")
 """But for these: a look would take the processor from an admission, whose end is news anyway."""
@@ -75,6 +77,7 @@ class Decider:
         self._callers = Callers(questions)
         self._tries: dict[str, Tries] = {}
         self._refused: dict[str, Tries] = {}
+        self._needs: Mapping[str, Need] = {}
         self._thawed = self._is_frozen = False
         self._condemned: set[str] = set()
         self._outlook: Outlook | None = None
@@ -123,7 +126,7 @@ class Decider:
         if self._engine.halt.why() or self._engine.gathering(outlook.state):
             self._excuse()
             return
-        found: Decisions = decide(outlook)
+        found, self._needs = tend(outlook, decide(outlook), self._needs)
         self._held |= dict.fromkeys(found.held, outlook.now)
         busy = {key for key in outlook.state.networks if network_document(key) in outlook.state.reserved}
         self._engine.waits = {key: why for key, why in self._engine.waits.items() if key in busy} | dict(found.waits)
@@ -132,8 +135,8 @@ class Decider:
             if time.time() - outlook.now > STALE_SECONDS:  # it has waited for the store
                 self._excuse()
                 return
-        for node, reason in found.give_up.items():
-            self._engine.give_up(node, reason)
+        for key, reason in found.give_up.items():
+            self._engine.give_up(key, reason)
         now = asyncio.get_running_loop().time()
         self._rests = {subject: until for subject, until in self._rests.items() if until > now}
         for decision in found.goals:
@@ -167,7 +170,7 @@ class Decider:
         }
         self._engine.ill = {name: one.reason or "not healthy" for name, one in seen.items() if one.healthy is False}
         self._condemned &= state.nodes.keys()
-        if self._outlook is not None and self._outlook.state.uses != state.uses:
+        if (was := self._outlook) is not None and (was.state.uses, was.state.machines) != (state.uses, state.machines):
             self._refused.clear()  # there may be room now
         self._refused = _recent(self._refused, state, now - REFUSED_SECONDS)
         self._tries = _recent(self._tries, state, now - FORGIVEN)
@@ -177,11 +180,12 @@ class Decider:
             condemned=frozenset(self._condemned), lost=lost, frozen=self._frozen(state), refused=dict(self._refused),
             begun=begun, answers=await self._callers.answers(state),
             held={key: self._held.get(key, self._began) for key in state.networks},
+            busy=frozenset(filter(answers.get, answers)) | self._hosts.awaited(),
         )  # fmt: skip
 
     def _frozen(self, state: Snapshot) -> str | None:
         """Why nothing is moved at all; a person may know better, until most hosts are back."""
-        hosts = state.inventory.hosts if state.inventory is not None else {}
+        hosts = state.inventory.bare if state.inventory is not None else {}
         why = frozen(hosts, self._hosts.silent())
         self._thawed = self._thawed and why is not None
         if (why is not None and not self._thawed) is not self._is_frozen:
@@ -252,9 +256,11 @@ class Decider:
                 return self._unready(decision, unfit)
             state = self._view.state()
             ill = [state.nodes[name] for name in decision.ill if name in state.nodes]
-            away = self._missing(decision)
+            away, wish = self._missing(decision), _wish(decision, state)
             answer = await self._engine.pursue(decision.goal, decision.reason, SUBJECT)
-            if answer["state"] == "failed":
+            if answer["state"] == "failed" and wish is not None:
+                self._count(wish, answer["error"]["message"])
+            elif answer["state"] == "failed":
                 self._failed(decision, answer["error"], away)
             else:
                 self._removed(ill, decision.reason)
@@ -334,7 +340,16 @@ _TOLD = ("healthy", "seconds", "failures", "deaths", "reason", "told")
 
 def _recent(tries: Mapping[str, Tries], state: Snapshot, since: float) -> dict[str, Tries]:
     """Those that still count. A later network of the same name inherits none."""
-    return {key: one for key, one in tries.items() if one.at > since and key.rpartition("/")[0] in state.networks}
+    known = {*state.networks, *(roster.subject for roster in Roster.all(state))}
+    return {key: one for key, one in tries.items() if one.at > since and key.rpartition("/")[0] in known}
+
+
+def _wish(decision: Decision, state: Snapshot) -> str | None:
+    """What a machine that fails speaks against: its hypervisor, for what is wanted of its pool now."""
+    if not isinstance(goal := decision.goal, MakeMachineGoal):
+        return None
+    rosters = (one for one in Roster.all(state) if one.pool.name == goal.machine["pool"])
+    return next((f"{roster.subject}/{goal.machine['within']}" for roster in rosters), None)
 
 
 def _revision(goal: StartGoal | TaskGoal) -> str:

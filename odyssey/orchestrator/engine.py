@@ -185,10 +185,10 @@ class Engine:
         """The document of a node that is about to start; None if none of that name is."""
         return self._placed().get(node_document(node))
 
-    def give_up(self, node: str, reason: str) -> None:
-        """End the start of a node that nobody asked for, unless it is decided."""
+    def give_up(self, key: str, reason: str) -> None:
+        """End the start of a node or machine that nobody asked for, unless it is decided; `key` is its document's."""
         for work in self._running.values():
-            if work.own and node_document(node) in work.placements and work.call.transactions:
+            if work.own and key in work.placements and work.call.transactions:
                 self._runner.abort(work.call.transactions[-1], reason)
 
     def _start(self, work: Work) -> Work:
@@ -297,6 +297,7 @@ class Engine:
             await self.locks.release(work.call.id, ahead.locks)
             end = replace(await self._steps(work, ahead), final=True)
             if end.state == "done":
+                work.watches = False
                 _, planned, before = await self._begin(work)
         if end.state == "done":
             planned, end = await self._reach(work, planned)
@@ -342,8 +343,9 @@ class Engine:
         work.placements = {}
         asked = work.options
         options = PlanOptions(
-            new_volumes=asked.get("newVolume", False), new_nodes=self._limits.new_nodes, again=asked.get("again", False)
-        )
+            new_volumes=asked.get("newVolume", False), again=asked.get("again", False),
+            new_nodes=self._limits.new_nodes, grow=not (work.own or work.doing),
+        )  # fmt: skip
         try:
             snapshot = await self._snapshot(work)
             work.require_index(snapshot.index)
@@ -446,7 +448,7 @@ class Engine:
         await self.locks.release(work.call.id)
         before: tuple[str, ...] = ()
         while True:
-            found = stands(self._view.state(), step, self.waits)
+            found = stands(self.seen() if step.pools else self._view.state(), step, self.waits)
             told = tuple(one.text for one in found)
             if told != before:
                 work.tell({"kind": "watch", "subjects": {one.subject: one.text for one in found}})

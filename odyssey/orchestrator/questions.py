@@ -131,6 +131,12 @@ class Questions:
             left[node] = None if answer is None else int(told.get("inbound", 0)) if said is None else said or 0
         return left
 
+    async def machines(self, hypervisor: str) -> Mapping[str, Mapping[str, Any]]:
+        """What a hypervisor sees of each of its machines; nothing if it does not answer."""
+        answer = await self.try_ask(hypervisor, "machines", {}) if hypervisor in self.agents() else None
+        found: Mapping[str, Mapping[str, Any]] = (answer or {}).get("machines", {})
+        return found
+
     async def switches(self) -> frozenset[str]:
         """Names of the switches that are connected to the controller; none if it does not answer."""
         answer = await self.try_ask(CONTROLLER, "switches", {})

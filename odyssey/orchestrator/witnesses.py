@@ -29,6 +29,8 @@ FABRIC_SECONDS = 2.0
 """How long the controller may take to tell how the ports are."""
 HEAR_SECONDS = 5.0
 """How long the controller may take to find out whether anything comes from a host."""
+MACHINE_ROUNDS = 4
+"""So often the nodes of a silent machine are pinged: each round ends when anybody on its hypervisor sends."""
 LOOK_SECONDS = 10.0
 """So often the ports are looked at although every agent answers."""
 CUT_SECONDS = 3.0
@@ -99,7 +101,7 @@ class Witnesses:
     async def lost(self) -> Mapping[str, str]:
         """The hosts with nodes, or for which a transaction waits, that are lost, and how that is known."""
         needed = {node["host"] for node in self._view.values("node/")}
-        needed.update(name for record in self._view.unfinished() for name in record.awaited())
+        needed.update(self.awaited())
         silent = self.silent() & needed
         suspects = silent | (self._unanswered.keys() & needed)
         self._deaf = {host: unasked for host, unasked in self._deaf.items() if host in suspects}
@@ -116,6 +118,10 @@ class Witnesses:
         deaf = [host for host, unasked in self._deaf.items() if all(map(sight.is_off, unasked))]
         return lost_hosts(sight, silent, deaf)
 
+    def awaited(self) -> frozenset[str]:
+        """The participants for which a transaction waits."""
+        return frozenset(name for record in self._view.unfinished() for name in record.awaited())
+
     def cut(self) -> Mapping[str, str]:
         """The hosts that nobody reaches, whether or not their agent answers, and how that is known."""
         now = asyncio.get_running_loop().time()
@@ -131,12 +137,26 @@ class Witnesses:
             self._listening = asyncio.create_task(self._hear(hosts), name="listening to silent hosts")
 
     async def _hear(self, hosts: Sequence[str]) -> None:
-        async def heard(host: str) -> Mapping[str, Any]:
-            return await self._questions.try_ask(CONTROLLER, "heard", {"host": host}, HEAR_SECONDS) or {}
-
-        told = await each(hosts, heard)
+        told = await each(hosts, self._heard)
         self._deaf = {host: one.get("unasked", ()) for host, one in told.items() if one.get("heard") is False}
         self._changed()
+
+    async def _heard(self, host: str) -> Mapping[str, Any]:
+        """Whether anything comes from a host. Machines share the ports of their hypervisor, so that one counts."""
+        if (machine := self._view.state().machines.get(host)) is None:
+            return await self._questions.try_ask(CONTROLLER, "heard", {"host": host}, HEAR_SECONDS) or {}
+        asked, told = {"host": machine.within, "machine": host}, dict[str, Any]()
+        before = (await self._questions.machines(machine.within)).get(host)
+        if before is not None and before["state"] in ("off", "paused"):
+            return {"heard": False}
+        for _ in range(MACHINE_ROUNDS):
+            told = dict(await self._questions.try_ask(CONTROLLER, "heard", asked, HEAR_SECONDS) or {})
+            after = (await self._questions.machines(machine.within)).get(host)
+            if before is None or after is None or told.get("heard") is None:
+                return told
+            if after["sent"] != before["sent"]:
+                return {"heard": True}
+        return {**told, "heard": False}
 
     async def _look(self) -> Sight | None:
         """What the controller sees of the switches; None if it does not tell."""
@@ -146,5 +166,4 @@ class Witnesses:
         return None if fabric is None else Sight(time.time(), self._view.documents, fabric=fabric)
 
     def _hosts(self) -> Mapping[str, Any]:
-        hosts: Mapping[str, Any] = self._view.documents.get("inventory", {}).get("hosts", {})
-        return hosts
+        return {**self._view.documents.get("inventory", {}).get("hosts", {}), **self._view.state().machines}

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from odyssey.model.faults import by_path, fault, network_path
+from odyssey.model.inventory import Host
 from odyssey.model.ipam import address6_of
 from odyssey.model.naming import (
     homes_document,
@@ -76,6 +77,8 @@ class Builder:
         self._transactions = 0
         self.awaited: set[str] = set()
         """Objects that others work on, and after whose end it has to be planned anew."""
+        self.homeless: list[Network] = []
+        """Networks of which a node found no host."""
         self._starting = 0
         self._passed: dict[str, list[Snapshot]] = {}
 
@@ -98,6 +101,11 @@ class Builder:
         if most is not None and self._starting > most:
             expected = f"at most {most:g} nodes that one call starts ([limits] new_nodes); scale up in several calls"
             raise PlanRefused(fault(network_path(network.name, "scale"), f"{self._starting} new nodes", expected))
+
+    def host(self, name: str) -> Host:
+        """A host that exists."""
+        assert self.now.inventory is not None
+        return self.now.inventory.hosts[name]
 
     def network(self, key: str) -> Network:
         """The definition of a network that exists."""
@@ -299,12 +307,12 @@ def returning(now: Snapshot, after: Snapshot, state: NetworkState) -> dict[str, 
     return {name: known[name] for name in list(gone)[: max(0, wanted - len(admitted))]}
 
 
-def new_node(network: Network, ordinal: int, phase: str, **placed: Any) -> NodeState:
-    """The state of a new node; `placed` gives host, address, image and image_id."""
+def new_node(network: Network, ordinal: int, phase: str, host: Host, **placed: Any) -> NodeState:
+    """The state of a new node; `placed` gives address, image and image_id."""
     return NodeState(
         name=node_name(network.platform, network.name, ordinal), platform=network.platform, network=network.name,
-        ordinal=ordinal, phase=phase, mac=mac_of(placed["address"]), revision=network.revision,
-        address6=address6_of(network.subnet, network.subnet6, placed["address"]), **placed,
+        ordinal=ordinal, phase=phase, mac=mac_of(placed["address"]), revision=network.revision, host=host.name,
+        within=host.within, address6=address6_of(network.subnet, network.subnet6, placed["address"]), **placed,
     )  # fmt: skip
 
 

@@ -78,14 +78,15 @@ def port_documents(ports: Iterable[L4Port]) -> list[dict[str, Any]]:
 
 
 def binding(node: NodeState, phase: str) -> dict[str, Any]:
-    """The controller's document of one node."""
+    """The controller's document of one node. To the fabric, one in a machine stands on the hypervisor."""
     return {
         "node": node.name,
         "network": node.key,
         "address": str(node.address),
         **_address6(node),
         "mac": node.mac,
-        "host": node.host,
+        "host": node.within or node.host,
+        **({"machine": node.host} if node.within else {}),
         "phase": phase,
     }
 

@@ -95,7 +95,7 @@ def _ports(inventory: Inventory, switch: str, vlans: tuple[int, ...]) -> dict[in
     """The ports of a switch that the inventory names, and what each is there for; `vlans` are those of networks."""
     fabric = inventory.fabric
     found: dict[int, _Use] = {}
-    for name, host in inventory.hosts.items():
+    for name, host in inventory.bare.items():
         for item in host.attachments:
             if item.at.switch == switch:
                 text = f"odyssey host {name} {item.nic}"

@@ -293,13 +293,14 @@ def _placed(
             image = images[network.key] = images.get(network.key) or resolve_image(network, builder.now)
             host, address = allocator.place(network, name, image, homes[name])
         except PlanRefused as refused:
+            builder.homeless.append(network)
             # One fault for each path: the next node of the network fails for the same reason.
             faults |= {item.path: item for item in refused.faults if item.path not in faults}
             continue
         builder.left_out[network.key] = allocator.left_out
         fetches.append(image.fetch(host))
         nodes[name] = new_node(
-            network, ordinal, phase, host=host, address=address, image=image.reference, image_id=image.id,
+            network, ordinal, phase, builder.host(host), address=address, image=image.reference, image_id=image.id,
             joined=builder.revision if network.clustered else 0,
         )  # fmt: skip
     if faults or lost:

@@ -40,6 +40,7 @@ class Draft:
         self._starting: dict[str, list[Document]] = defaultdict(list)  # what each host starts in prepare
         self._agents: dict[str, dict[str, dict[str, Any]]] = defaultdict(dict)  # and what it does in each stage
         self._dark: dict[str, Document] = {}
+        self._making: dict[str, Document] = {}
         self._controller: dict[str, dict[str, Document | None]] = {}
         self._given: dict[str, tuple[tuple[str, ...], Mapping[str, Document | None]]] = {}
         self._events: list[Document] = []
@@ -108,6 +109,16 @@ class Draft:
         """Let an agent remove a volume with its data."""
         self._agents[host].setdefault("erase", {"volumes": []})["volumes"].append(volume)
 
+    def make(self, hypervisor: str, spec: Document) -> None:
+        """Let an agent make a machine in prepare, and keep it."""
+        self._making[hypervisor] = {"machine": spec}
+        self._agents[hypervisor]["admit"] = {"machine": spec["machine"]}
+
+    def unmake(self, hypervisor: str, machine: str, grace: float) -> None:
+        """Let an agent remove a machine, which may take `grace` seconds to power off."""
+        self.wait(grace)
+        self._agents[hypervisor]["stop"] = {"machine": machine}
+
     def dark(self, key: str, document: Document) -> None:
         """Let the controller install a binding in prepare, seen by nobody."""
         self._dark[key] = document
@@ -122,9 +133,9 @@ class Draft:
 
     def finish(self, deadline: float) -> TransactionStep:
         """The step."""
+        prepares = {**{host: {"start": specs} for host, specs in self._starting.items()}, **self._making}
         participants: dict[str, Document] = {
-            host: {"prepare": {"start": self._starting[host]} if host in self._starting else None, "stages": stages}
-            for host, stages in sorted(self._agents.items())
+            host: {"prepare": prepares.get(host), "stages": stages} for host, stages in sorted(self._agents.items())
         }
         if self._controller:
             participants[CONTROLLER] = self._controller_operation()

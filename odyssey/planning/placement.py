@@ -13,8 +13,9 @@ from ipaddress import IPv4Address
 
 from odyssey.model.faults import fault, network_path
 from odyssey.model.holdings import Holdings, Volume, secret_key
-from odyssey.model.inventory import Host
+from odyssey.model.inventory import Host, Resources
 from odyssey.model.ipam import AddressPool
+from odyssey.model.machines import Machine, Shape
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import STANDBY
@@ -24,18 +25,19 @@ from odyssey.planning.steps import PlanRefused
 from odyssey.planning.volumes import mounts, other_owner
 from schemas import Fault
 
-_Rank = tuple[bool, bool, int, int, int, bool, bool, int, int, float, str]
+_Rank = tuple[bool, bool, tuple[int, ...], bool, bool, int, int, float, str]
 """The lowest host is chosen; its name comes last."""
 
 
 @dataclass(slots=True)
-class _Room:
-    """What is in use on one host."""
+class Room:
+    """What is in use on one host. `networks` counts the nodes behind its switch ports, also those of other machines."""
 
     host: Host
     millicpus: int = 0
     memory: int = 0
     nodes: int = 0
+    machines: int = 0
     networks: Counter[str] = field(default_factory=Counter)
     standby: Counter[str] = field(default_factory=Counter)
 
@@ -46,20 +48,53 @@ class _Room:
             self.millicpus += network.resources.millicpus
             self.memory += network.resources.memory
 
+    def hold(self, machine: Machine) -> None:
+        self.machines += 1
+        self.millicpus += 1000 * machine.shape.cpus
+        self.memory += machine.shape.memory
+
     def lacks(self, network: Network) -> str | None:
         """Why a node does not fit here, with numbers; None if it fits."""
-        cpus, memory = self.host.capacity.millicpus - self.millicpus, self.host.capacity.memory - self.memory
         if self.nodes >= self.host.nodes:
             return f"holds {self.nodes} of {self.host.nodes} nodes"
-        if cpus < network.resources.millicpus:
+        return self._short(network.resources)
+
+    def lacks_for(self, shape: Shape) -> str | None:
+        """The same of a machine."""
+        if self.machines >= self.host.machines:
+            return f"holds {self.machines} of {self.host.machines} machines"
+        return self._short(Resources(1000 * shape.cpus, shape.memory))
+
+    def fits(self, network: Network) -> bool:
+        """Whether labels and room allow a node here."""
+        return self.host.matches(network.labels) and self.lacks(network) is None
+
+    def _short(self, need: Resources) -> str | None:
+        cpus, memory = self.host.capacity.millicpus - self.millicpus, self.host.capacity.memory - self.memory
+        if cpus < need.millicpus:
             return f"{cpus / 1000:g} of {self.host.capacity.cpus:g} cpus free"
-        if memory < network.resources.memory:
+        if memory < need.memory:
             return f"{memory} of {self.host.capacity.memory} MiB free"
         return None
 
     def used(self) -> float:
         """The larger used share of CPUs and memory, 0 to 1."""
         return max(self.millicpus / self.host.capacity.millicpus, self.memory / self.host.capacity.memory)
+
+
+def rooms(snapshot: Snapshot) -> dict[str, Room]:
+    """Each host with what it holds, or is about to."""
+    assert snapshot.inventory is not None
+    found = {name: Room(host) for name, host in sorted(snapshot.inventory.hosts.items())}
+    for room in found.values():
+        room.networks = found[room.host.metal].networks
+    for machine in (*snapshot.machines.values(), *snapshot.booting.values()):
+        found[machine.within].hold(machine)
+    for node in (*snapshot.nodes.values(), *snapshot.pending.values()):
+        if node.host in found:
+            found[node.host].take(node.key, snapshot.definition(node))
+            found[node.host].standby[node.key] += node.phase == STANDBY
+    return found
 
 
 SPREAD = ("site", "rack")
@@ -79,15 +114,15 @@ class _Spread:
     def _places(host: Host, network: str, revision: int) -> list[tuple[str, ...]]:
         one = network, str(revision)
         site, rack = (host.labels.get(label, "") for label in SPREAD)
-        return [(*one, site), (*one, site, rack), (*one, site, rack, host.name)]
+        path = site, rack, host.metal, host.name
+        return [(*one, *path[:depth]) for depth in (1, 2, 3, 4)]
 
     def take(self, host: Host, network: str, revision: int) -> None:
         self._counts.update(self._places(host, network, revision))
 
-    def crowd(self, host: Host, network: Network) -> tuple[int, int, int]:
-        """The nodes that share the host's site, its rack, and the host itself."""
-        site, rack, own = (self._counts[place] for place in self._places(host, network.key, network.revision))
-        return site, rack, own
+    def crowd(self, host: Host, network: Network) -> tuple[int, ...]:
+        """The nodes that share the host's site, its rack, its hypervisor, and the host itself."""
+        return tuple(self._counts[place] for place in self._places(host, network.key, network.revision))
 
 
 class Allocator:
@@ -99,7 +134,7 @@ class Allocator:
         self._separation = Separation(snapshot)
         self._taken = set(snapshot.taken_addresses())
         self._pools: dict[str, AddressPool] = {}
-        self._rooms = {name: _Room(host) for name, host in sorted(snapshot.inventory.hosts.items())}
+        self._rooms = rooms(snapshot)
         self._nodes: dict[str, dict[IPv4Address, str]] = {}
         self._spread = _Spread()
         self._left: dict[tuple[str, str], dict[str, Volume]] = {}  # what nodes left, by host and node
@@ -109,11 +144,9 @@ class Allocator:
         self.left_out: Mapping[str, str] = {}
         """What spoke against the other hosts when the last node was placed."""
         for node in (*snapshot.nodes.values(), *snapshot.pending.values()):
-            self._nodes.setdefault(node.key, {})[node.address] = node.host
+            self._nodes.setdefault(node.key, {})[node.address] = node.within or node.host
             if node.host in self._rooms:
                 self._spread.take(self._rooms[node.host].host, node.key, node.revision)
-                self._rooms[node.host].take(node.key, snapshot.definition(node))
-                self._rooms[node.host].standby[node.key] += node.phase == STANDBY
 
     def place(self, network: Network, node: str, image: Image, home: str | None) -> tuple[str, IPv4Address]:
         """The host and the address of a new node. Raises PlanRefused with the numbers of each host.
@@ -133,14 +166,14 @@ class Allocator:
             pull = lacks and not image.shared  # a registry may be far, or down
             crowd = self._spread.crowd(room.host, network)
             full = room.standby[network.key], room.nodes, room.used()  # one host shall not take all standby nodes along
-            ranks[name] = (pull, foreign, *crowd, (name, node) not in self._left, lacks, *full, name)
+            ranks[name] = (pull, foreign, crowd, (name, node) not in self._left, lacks, *full, name)
         if not ranks:
             raise PlanRefused(_no_host(network, node, reasons))
         best = min(ranks.values())
         room = self._rooms[best[-1]]
         state = self._snapshot.networks.get(network.key)
         before = state.returning.get(node) if state is not None else None
-        address = self._pool(network).allot(room.host.name, IPv4Address(before) if before is not None else None)
+        address = self._pool(network).allot(room.host.metal, IPv4Address(before) if before is not None else None)
         if address is None:
             expected = f"a free address for {node}; all are in use or held by open transactions"
             raise PlanRefused(fault(network_path(network.name, "subnet"), str(network.subnet), expected))
@@ -150,7 +183,7 @@ class Allocator:
         self.left_out = reasons | others
         return room.host.name, address
 
-    def _objection(self, room: _Room, network: Network, node: str, image: Image, home: str | None) -> str | None:
+    def _objection(self, room: Room, network: Network, node: str, image: Image, home: str | None) -> str | None:
         name = room.host.name
         if home is not None and name != home:
             return f"the node's volume is on {home}"

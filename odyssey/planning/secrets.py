@@ -28,9 +28,10 @@ class Use:
 def uses(snapshot: Snapshot) -> Mapping[str, Use]:
     """Who needs each secret (``shop/db-password``) that somebody needs, now or in a moment."""
     found: defaultdict[str, Use] = defaultdict(Use)
-    hosts = snapshot.inventory.hosts.values() if snapshot.inventory is not None else ()
+    hosts = snapshot.inventory.possible() if snapshot.inventory is not None else ()
     for network in _networks(snapshot):
-        able = [host.name for host in hosts if host.matches(network.labels)]
+        # A hypervisor keeps what its machines may need: the last of them may go, and another one come.
+        able = [host.name or host.within for host in hosts if host.matches(network.labels)]
         for name in network.secret_names:
             use = found[secret_key(network.platform, name)]
             use.networks.add(network.key)

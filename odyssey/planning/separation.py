@@ -17,7 +17,9 @@ class Separation:
         assert snapshot.inventory is not None
         reasons = {name: why_apart(snapshot.inventory, name) for name in sorted(snapshot.inventory.hosts)}
         self._reasons = {name: reason for name, reason in reasons.items() if reason is not None}
-        self._position = {name: number for number, name in enumerate(self._reasons)}
+        metal = {name: snapshot.inventory.hosts[name].metal for name in self._reasons}
+        numbers = {name: number for number, name in enumerate(sorted(set(metal.values())))}
+        self._position = {name: numbers[outer] for name, outer in metal.items()}
         self._snapshot = snapshot
         self._colours: dict[str, dict[str, int]] = {}
 

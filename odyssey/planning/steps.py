@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, astuple, dataclass, field, replace
 from typing import Any
 
+from odyssey.model.naming import pool_document
 from odyssey.model.snapshot import WISHES
 from schemas import Fault, mark
 
@@ -27,7 +28,8 @@ class PlanOptions:
     it starts on all hosts together. `deadline` (seconds) bounds the prepare of a transaction that starts nothing; one
     that starts nodes gets `start` seconds and the longest health deadline of its nodes. With `new_volumes` a node whose
     volume is out of reach begins with an empty one. `new_nodes` are the most that the plan may start, None: any number.
-    With `again` a revision may be tried that was found bad.
+    With `again` a revision may be tried that was found bad. With `grow`, pools that scale by themselves get the
+    machines without which a node would find no room.
     """
 
     batch: int = 8
@@ -37,6 +39,7 @@ class PlanOptions:
     new_volumes: bool = False
     new_nodes: float | None = None
     again: bool = False
+    grow: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +72,7 @@ class TransactionStep:
 
         def stamp(key: str, document: Mapping[str, Any]) -> Mapping[str, Any]:
             kind = key.partition("/")[0]
-            if kind in ("revision", "rollout", "host", "secret"):
+            if kind in ("revision", "rollout", "host", "secret", "pool"):
                 return {**document, **{name: document.get(name) or value for name, value in signature.items()}}
             return {**document, "tx": tx} if kind == "node" else document
 
@@ -172,21 +175,25 @@ class QuietStep:
 class WatchStep:
     """Watch what the orchestrator does of its own accord; nothing of it is done by the plan.
 
-    That is until the nodes of `networks` (``shop/app``) have these revisions, and until nothing is left on `host` that
-    has to leave it.
+    That is until the nodes of `networks` (``shop/app``) have these revisions, until nothing is left on `host` that
+    has to leave it, and until `pools` have their machines.
     """
 
     networks: Mapping[str, int] = field(default_factory=dict)
     host: str = ""
+    pools: tuple[str, ...] = ()
 
     @property
     def title(self) -> str:
         """What the step does."""
+        if self.pools:
+            return f"wait for the machines of {', '.join(self.pools)}"
         return f"empty host {self.host}" if self.host else f"replace the nodes of {', '.join(sorted(self.networks))}"
 
     def summary(self) -> dict[str, Any]:
         """The step as JSON."""
-        return {"kind": "watch", "title": self.title, "networks": dict(self.networks), "host": self.host}
+        pools = {"pools": list(self.pools)} if self.pools else {}
+        return {"kind": "watch", "title": self.title, "networks": dict(self.networks), "host": self.host, **pools}
 
 
 @dataclass(frozen=True, slots=True)
@@ -306,7 +313,11 @@ class Plan:
         return mark([astuple(one) for one in self.changes if one.kind != "scaling"])
 
     def ahead(self) -> Plan | None:
-        """The first steps, where they change no state and may take hours: they need only locks of their own."""
+        """The first steps, where they may take long and change no network: they need only locks of their own."""
+        for number, step in enumerate(self.steps[:-1], 1):
+            if isinstance(step, WatchStep) and step.pools:  # the rest is about machines that are not there yet
+                first = tuple(one for one in self.steps[:number] if not isinstance(one, FetchStep))
+                return replace(self, steps=first, locks=frozenset(map(pool_document, step.pools)))
         for number, step in enumerate(self.steps, 1):
             if isinstance(step, CopyStep):
                 return replace(self, steps=self.steps[:number], locks=step.locks)
@@ -330,7 +341,7 @@ class Plan:
         For the `pending` of snapshots made while it runs.
         """
         placed: dict[str, Mapping[str, Any]] = {}
-        kinds = ("node/", *WISHES)
+        kinds = ("node/", "machine/", *WISHES)
         for step in self.steps:
             if isinstance(step, TransactionStep):
                 coming = {key: value for key, value in step.changes.items() if key.startswith(kinds)}

@@ -9,10 +9,12 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from odyssey.model.inventory import Inventory
+from odyssey.model.machines import PoolState
 from odyssey.model.maintenance import Maintenance
 from odyssey.model.platform import Network
 from odyssey.model.quota import described
 from odyssey.model.revisions import CONTAINER
+from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, STANDBY, WEIGHT, NetworkState, NodeState
 from odyssey.model.thresholds import Hold
@@ -33,6 +35,8 @@ def difference(before: Snapshot, after: Snapshot) -> tuple[Change, ...]:
 def _all(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     yield from _compare("inventory", _inventory(before), _inventory(after), _inventory_text, _inventory_change)
     yield from _compare("host", before.uses, after.uses, lambda use: use.text, gone="open again")
+    yield from _compare("pool", _pools(before), _pools(after), _pool_text)
+    yield from _compare("machine", before.machines, after.machines, lambda one: f"within {one.within}")
     yield from _compare("switch", before.maintenance, after.maintenance, _switch_text, gone="in use again")
     yield from _compare(
         "platform",
@@ -87,13 +91,11 @@ def _inventory(snapshot: Snapshot) -> dict[str, Inventory]:
 
 def _inventory_text(inventory: Inventory) -> str:
     switches = len(inventory.fabric.switches)
-    return f"{plural(len(inventory.hosts), 'host')}, {plural(switches, 'switch')}"
+    return f"{plural(len(inventory.bare), 'host')}, {plural(switches, 'switch')}"
 
 
 def _inventory_change(old: Inventory, new: Inventory) -> str:
-    parts = [f"host {name} added" for name in new.hosts if name not in old.hosts]
-    parts += [f"host {name} removed" for name in old.hosts if name not in new.hosts]
-    parts += [f"host {name} changed" for name in new.hosts if name in old.hosts and new.hosts[name] != old.hosts[name]]
+    parts = [*_entries("host", old.bare, new.bare), *_entries("pool", old.pools, new.pools)]
     if old.document["fabric"] != new.document["fabric"]:
         parts.append("fabric changed")
     if old.document.get("names") != new.document.get("names"):
@@ -102,6 +104,20 @@ def _inventory_change(old: Inventory, new: Inventory) -> str:
     changed = (name for name in sorted({*was, *now}) if was.get(name) != now.get(name))
     parts += [f"quota of {name}: {described(now[name]) if name in now else 'removed'}" for name in changed]
     return ", ".join(parts) or "document changed"
+
+
+def _entries(kind: str, old: Mapping[str, T], new: Mapping[str, T]) -> Iterator[str]:
+    yield from (f"{kind} {name} added" for name in new if name not in old)
+    yield from (f"{kind} {name} removed" for name in old if name not in new)
+    yield from (f"{kind} {name} changed" for name in new if name in old and new[name] != old[name])
+
+
+def _pools(snapshot: Snapshot) -> dict[str, PoolState]:
+    return {roster.pool.name: roster.wanted for roster in Roster.all(snapshot)}
+
+
+def _pool_text(wanted: PoolState) -> str:
+    return plural(wanted.count, "machine") + (f", {wanted.hold}" if wanted.hold is not None else "")
 
 
 def _switch_text(state: Maintenance) -> str:

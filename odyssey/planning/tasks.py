@@ -52,7 +52,7 @@ def _passing(
     image = resolve_image(network, builder.now)
     host, address = Allocator(builder.now).place(network, name, image, None)
     builder.fetch([image.fetch(host)])
-    node = new_node(network, 0, phase, host=host, address=address, image=image.reference, image_id=image.id)
+    node = new_node(network, 0, phase, builder.host(host), address=address, image=image.reference, image_id=image.id)
     node = replace(node, name=name)
     inventory = builder.now.inventory
     assert inventory is not None

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from odyssey.model.hosts import DRAINING
 from odyssey.model.revisions import DONE, FAILED, PAUSED
+from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.operations import listed
@@ -34,6 +35,7 @@ class Standing:
 def stands(snapshot: Snapshot, step: WatchStep, why: Mapping[str, str]) -> list[Standing]:
     """How all stands that a step watches. `why` tells for networks what nothing can be done about yet."""
     found = [_rollout(snapshot, key, revision, why.get(key)) for key, revision in sorted(step.networks.items())]
+    found += [_pooled(snapshot, pool, why) for pool in step.pools]
     return [*found, *([_emptied(snapshot, step.host, why)] if step.host else [])]
 
 
@@ -65,6 +67,22 @@ def _closes(snapshot: Snapshot, platform: str) -> bool:
     return platform in snapshot.wanted and not stay
 
 
+def _pooled(snapshot: Snapshot, name: str, why: Mapping[str, str]) -> Standing:
+    """How far a pool has come to its machines."""
+    roster = next((one for one in Roster.all(snapshot) if one.pool.name == name), None)
+    if roster is None:
+        return Standing(name, "the pool was removed", True, f"pool {name} was removed", code="superseded")
+    parts = [f"{len(roster.staying)} of {plural(roster.wanted.count, 'machine')}"]
+    parts += [f"{listed(one.name for one in roster.booting)} starting"] if roster.booting else []
+    parts += [f"{one.name}: {_emptied(snapshot, one.name, why).text}" for one in roster.leaving]
+    stopping = sorted(key.partition("/")[2] for key in snapshot.reserved if key.startswith("machine/"))
+    if stopping := [one for one in stopping if one not in snapshot.machines and one not in snapshot.booting]:
+        return Standing(name, "; ".join([*parts, f"{listed(stopping)} powering off"]), False)
+    if not roster.reached and (error := why.get(roster.subject)) is not None:
+        return Standing(name, "; ".join(parts), True, f"{error}; odysseyd goes on trying", code="unreached")
+    return Standing(name, "; ".join(parts), roster.reached)
+
+
 def _emptied(snapshot: Snapshot, host: str, why: Mapping[str, str]) -> Standing:
     """How far a host is drained."""
     if snapshot.use(host).use != DRAINING:
@@ -72,7 +90,7 @@ def _emptied(snapshot: Snapshot, host: str, why: Mapping[str, str]) -> Standing:
         return Standing(host, text, True, text, code="superseded")
     left = leaving(snapshot, host)
     names = {node.name for node in left}
-    staying = [node.name for node in snapshot.nodes.values() if node.host == host and node.name not in names]
+    staying = [node.name for node in snapshot.nodes.values() if node.is_on(host) and node.name not in names]
     text = f"{plural(len(left), 'node')} left" + (f": {listed(sorted(names))}" if left else "")
     if staying:
         text += f"; {listed(sorted(staying))} stay{'s' if len(staying) == 1 else ''}, with the volume there"
@@ -86,7 +104,7 @@ def _emptied(snapshot: Snapshot, host: str, why: Mapping[str, str]) -> Standing:
 def leaving(snapshot: Snapshot, host: str) -> list[NodeState]:
     """The nodes of a host that is drained which still have to go; those with a volume stay, unless they shall stop."""
     stops = snapshot.use(host).stops
-    nodes = [node for node in snapshot.nodes.values() if node.host == host]
+    nodes = [node for node in snapshot.nodes.values() if node.is_on(host)]
     networks = {node.key: snapshot.network(node.key) for node in nodes}
     bound = {key for key, network in networks.items() if network is not None and network.stateful}
     return [node for node in nodes if stops or node.key not in bound]

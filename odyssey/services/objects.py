@@ -20,6 +20,7 @@ from odyssey.model.naming import network_key, node_ordinal
 from odyssey.model.platform import Network as NetworkDefinition
 from odyssey.model.platform import Platform
 from odyssey.model.revisions import BAD, BY_HAND, PAUSED, UNDOING, Rollout
+from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, STANDBY
 from odyssey.model.thresholds import HOLD, Hold
@@ -37,6 +38,7 @@ from odyssey.planning.goals import (
     MaintenanceGoal,
     NoSecretGoal,
     NoVolumesGoal,
+    PoolGoal,
     RemovePlatformGoal,
     RestartGoal,
     RevisionGoal,
@@ -46,6 +48,7 @@ from odyssey.planning.goals import (
     WeighGoal,
 )
 from odyssey.planning.goals.hosts import existing
+from odyssey.planning.goals.pools import existing_pool
 from odyssey.planning.goals.secrets import removable
 from odyssey.planning.steps import PlanRefused
 from odyssey.planning.targets import fresh, names_of, ready
@@ -300,7 +303,27 @@ class Host(ServiceClass):
     def lose(self, snapshot: Snapshot) -> LoseHostGoal:
         """The host never comes back, and neither do its nodes."""
         existing(snapshot, self.name)
-        return LoseHostGoal(self.name)
+        inside = (name for name, machine in snapshot.machines.items() if machine.within == self.name)
+        return LoseHostGoal(self.name, tuple(sorted(inside)))
+
+
+class Pool(ServiceClass):
+    """Virtual machines that are made alike."""
+
+    above = System
+    name: str
+    count: int | None
+    hold: float | str | None
+
+    @service("scalePool", prompt=True)
+    def scale(self, snapshot: Snapshot) -> PoolGoal:
+        """The pool gets `count` machines; one that scales by itself leaves that alone for `hold` seconds."""
+        roster = Roster(snapshot, existing_pool(snapshot, self.name))
+        if roster.pool.scale is None and self.hold is not None:
+            expected = "a pool with a scale: this one keeps its count without a hold"
+            raise PlanRefused(fault(f"{_SYSTEM}.Pool.name", self.name, expected))
+        hold = _held(snapshot, roster.wanted.hold, self.hold) if roster.pool.scale is not None else None
+        return PoolGoal(self.name, roster.wanted.count if self.count is None else self.count, hold)
 
 
 class Switch(ServiceClass):
@@ -378,12 +401,18 @@ def _apply(document: Mapping[str, Any], snapshot: Snapshot, follow: frozenset[st
 
 
 def _hold(snapshot: Snapshot, network: NetworkDefinition, seconds: float | str | None = None) -> dict[str, Any] | None:
-    """The hold of a count that somebody sets; without `seconds` the usual one, or a longer one that stands."""
-    if seconds == 0 or not snapshot.platforms[network.platform].automatic(network):
+    """The hold of the count of a network that somebody sets."""
+    automatic = snapshot.platforms[network.platform].automatic(network)
+    return _held(snapshot, snapshot.hold(network.key), seconds) if automatic else None
+
+
+def _held(snapshot: Snapshot, standing: Hold | None, seconds: float | str | None) -> dict[str, Any] | None:
+    """A hold of so many `seconds`; without them the usual one, or a longer one that is `standing`."""
+    if seconds == 0:
         return None
     if isinstance(seconds, str):
         return asdict(Hold(None, snapshot.asker))
-    end, standing = snapshot.time + (seconds or HOLD), snapshot.hold(network.key)
+    end = snapshot.time + (seconds or HOLD)
     if seconds is None and standing is not None and standing.lasts(end):
         return asdict(standing)
     return asdict(Hold(f"{datetime.fromtimestamp(math.ceil(end), UTC):%Y-%m-%dT%H:%M:%SZ}", snapshot.asker))

@@ -69,6 +69,9 @@ def _effect(entry: Entry, stage: str) -> Mapping[str, Json | None]:
     work = entry.operation["stages"][stage]
     if "changes" in work:
         return dict(work["changes"])
+    if "machine" in work:
+        made = {"spec": entry.operation["prepare"]["machine"], "tx": entry.id} if stage == "admit" else None
+        return {f"machine/{work['machine']}": made}
     if stage == "admit":
         phases = dict.fromkeys(work.get("nodes", ()), "admitted") | dict.fromkeys(work.get("standby", ()), "standby")
         specs = (spec for spec in started(entry) if spec["node"] in phases)

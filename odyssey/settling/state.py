@@ -18,8 +18,10 @@ from typing import Any
 import schemas
 from odyssey.model import naming
 from odyssey.model.hosts import Fenced
+from odyssey.model.machines import Machine, PoolState
 from odyssey.model.platform import SCALE
 from odyssey.model.revisions import TEMPLATE, Revision, template_of
+from odyssey.model.roster import Roster
 from odyssey.model.secrets import Secret, number
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NetworkState, NodeState
@@ -50,6 +52,7 @@ def settled(
     work = _Settling(store, _presumed(store, agents, adopt) if intent is None else intent, agents, adopt, now)
     if "inventory" in work.intent:
         work.hosts(cluster)
+        work.machines()
     work.secrets()
     if adopt:
         work.platforms()
@@ -64,8 +67,10 @@ def settled(
 
 def _presumed(store: Snapshot, agents: Mapping[str, Member], adopt: bool) -> Documents:
     """Without a controller: the policy of the store, and those nodes of the agents whose networks it has."""
-    intent = {key: one for key, one in whole_intent(store).items() if one.get("host") not in agents}
+    intent = {key: one for key, one in whole_intent(store).items() if _host(one) not in agents}
+    machines = {**store.machines, **_machines(agents)}
     for host, agent in sorted(agents.items()):
+        within = machines[host].within if host in machines else ""
         for name, held in below(agent.documents, "node/").items():
             spec = held["spec"]
             if (key := naming.network_key(spec["platform"], spec["network"])) not in store.networks:
@@ -76,7 +81,7 @@ def _presumed(store: Snapshot, agents: Mapping[str, Member], adopt: bool) -> Doc
                     )
             elif f"{host}/{name}" not in store.fenced:
                 phase = DRAINING if spec["neighbours"].get("draining") else held["phase"]
-                node = NodeState.parse({**spec, "ordinal": 0, "host": host, "phase": phase})
+                node = NodeState.parse({**spec, "ordinal": 0, "host": host, "phase": phase, "within": within})
                 intent[naming.binding_document(name)] = binding(node, phase)
     places = Counter(one["address"] for one in below(intent, "binding/").values())
     if twice := [address for address, count in places.items() if count > 1]:
@@ -99,7 +104,7 @@ class _Settling:
         self._held: dict[str, Json] = {}  # an agent is believed only for nodes that the controller has on its host
         for name, bound in sorted(below(intent, "binding/").items()):
             self._bindings.setdefault(bound["network"], []).append(bound)
-            held = agents.get(bound["host"], Member()).documents.get(naming.node_document(name))
+            held = agents.get(_host(bound), Member()).documents.get(naming.node_document(name))
             if held is not None and held["spec"]["address"] == bound["address"]:
                 self._held[name] = held
 
@@ -122,6 +127,24 @@ class _Settling:
         known = self._store.inventory.hosts if self._store.inventory is not None else {}
         if new := sorted(self.intent["inventory"]["hosts"].keys() - known):
             self.notes.append(f"no new node starts on {', '.join(new)} until the inventory is applied again")
+
+    def machines(self) -> None:
+        """A machine is there if its hypervisor keeps it, if it speaks for itself, or if nobody can tell."""
+        store, agents = self._store, self._agents
+        kept = {name: one for name, one in store.machines.items() if name in agents or one.within not in agents}
+        hosts = self.intent["inventory"]["hosts"]
+        found = {name: one for name, one in {**kept, **_machines(agents)}.items() if one.within in hosts}
+        found = {name: one for name, one in found.items() if name not in hosts}
+        self._set({
+            naming.machine_document(name): found[name].document() if name in found else None
+            for name in {*store.machines, *found}
+        })  # fmt: skip
+        for roster in Roster.all(self.state) if self._adopt else ():
+            if len(roster.machines) != sum(one.pool == roster.pool.name for one in store.machines.values()):
+                self._set({naming.pool_document(roster.pool.name): PoolState(len(roster.machines)).document()})
+        known = {roster.pool.name for roster in Roster.all(self.state)}
+        if pools := sorted({one.pool for one in found.values()} - known):
+            self.notes.append(f"no new node starts in pool {', '.join(pools)} until the inventory is applied again")
 
     def secrets(self) -> None:
         """Hosts forget old values, so the newest one counts: of those that most hosts with this secret have."""
@@ -149,7 +172,7 @@ class _Settling:
                 self._described.add(key)
                 del bases[key]["health"]  # its revision brings it back, unless it is the usual one
             elif bound:
-                hosts = ", ".join(sorted({one["host"] for one in bound}))
+                hosts = ", ".join(sorted(set(map(_host, bound))))
                 self.notes.append(f"{key} stops serving: only {hosts} could tell what it is; apply its platform again")
             else:
                 self.notes.append(f"{key} is dropped, for no node tells what it is: apply its platform again")
@@ -199,7 +222,7 @@ class _Settling:
         changes |= {naming.node_document(name): node.document() for name, node in nodes.items()}
         seen = [stray(node.host, node.document()) for node in self._store.nodes.values()]
         seen = [one for one in (*seen, *self._store.fenced.values()) if one.host not in self._agents]
-        seen += [stray(one["host"], _named(one)) for one in itertools.chain(*self._bindings.values())]
+        seen += [stray(_host(one), _named(one)) for one in itertools.chain(*self._bindings.values())]
         for host, agent in self._agents.items():
             seen += [stray(host, held["spec"]) for held in below(agent.documents, "node/").values()]
         changes |= {f"fenced/{place}": None for place in self._store.fenced}
@@ -216,6 +239,8 @@ class _Settling:
         ordinal = naming.node_ordinal(made.platform, made.name, name)
         place = {"subnet": made.subnet, "subnet6": made.subnet6, "vlan": made.vlan}
         wired = self.intent[naming.network_document(key)]
+        if "machine" in bound and bound["machine"] not in self.state.machines:
+            return None
         if ordinal is None or any(str(wired.get(part)) != str(value) for part, value in place.items()):
             return None
         if old is not None and binding(old, bound["phase"]) != bound:
@@ -335,6 +360,18 @@ class _Settling:
 
 
 def _named(bound: Json) -> Json:
-    """A binding with `platform` and `network` as the documents of nodes have them."""
+    """A binding with `platform`, `network` and its place as the documents of nodes have them."""
     platform, _, network = bound["network"].partition("/")
-    return {**bound, "platform": platform, "network": network}
+    within = bound["host"] if "machine" in bound else ""
+    return {**bound, "platform": platform, "network": network, "host": _host(bound), "within": within}
+
+
+def _host(bound: Json) -> str:
+    """The host whose agent keeps the node of a binding."""
+    return str(bound.get("machine") or bound.get("host", ""))
+
+
+def _machines(agents: Mapping[str, Member]) -> dict[str, Machine]:
+    """The machines in the journals of hypervisors, each of which speaks for its own."""
+    told = ((host, one) for host, agent in agents.items() for one in below(agent.documents, "machine/").values())
+    return {one["spec"]["machine"]: Machine.parse(one["spec"]) for host, one in told if one["spec"]["within"] == host}

@@ -19,6 +19,7 @@ from odyssey.cli.table import Column
 from odyssey.cli.text import cell, json_text, seconds, since
 from rdmp.enrolment import ENROL_PORT, TOKEN_VARIABLE
 from rdmp.roles import JOINING_ROLES
+from rdmp.texts import plural
 
 _WHO = {
     "agent": "On {name}, as root",
@@ -138,7 +139,8 @@ def rm(app: App, /, name: str, lost: bool, **options: Any) -> None:
     """Remove host NAME, which is lost, from the inventory.
 
     Its nodes are given up, and others take their place; volumes on it are out of reach. One that still answers you
-    drain, and then leave out of the inventory (docs/operations.md).
+    drain, and then leave out of the inventory (docs/operations.md). A virtual machine is deleted with its disk, and
+    its pool makes another.
     """
     if not lost:
         advice = f"Empty it first: odysseyctl host drain {name}; then leave it out of the inventory"
@@ -182,6 +184,10 @@ def _row(item: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _remarks(item: Mapping[str, Any]) -> Iterator[str]:
+    if item.get("within"):
+        yield f"within {item['within']}"
+    if item.get("machines"):
+        yield f"holds {plural(len(item['machines']), 'machine')}"
     if item.get("fenced"):
         yield f"was lost; {', '.join(item['fenced'])} may still run there"
     elif not item["connected"] and item.get("inventory") and item["nodes"]:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import click
@@ -57,21 +58,40 @@ def show(app: App, network_name: str) -> None:
         raise Failure(f"there is no network {platform}/{name} (odysseyctl network ls){meant}", Exit.REFUSED)
     nodes = app.ask("node.list", {"platform": platform, "network": name})["nodes"]
     app.out.answer({**found, "nodes": nodes})
-    if hold := found.get("hold"):
-        found["hold"] = f"by {hold['by']} until {hold['until'] or 'somebody says --auto'}"
+    if found.get("hold"):
+        found["hold"] = held(found["hold"])
     app.out.fields(found)
     app.out.table(NODE_COLUMNS, nodes, "no nodes", "Nodes")
+
+
+def held(hold: Mapping[str, Any] | None) -> str | None:
+    """A hold for people."""
+    return f"by {hold['by']} until {hold['until'] or 'somebody says --auto'}" if hold else None
 
 
 def _hold(context: click.Context, parameter: click.Parameter, value: str | None) -> float | str | None:
     return value if value is None or value == "forever" else duration(context, parameter, value)
 
 
+def hold_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add `--hold` and `--auto`."""
+    text = "How long COUNT stands: 90s, 2h, forever (default: 10m)."
+    command = click.option("--auto", is_flag=True, help="End a hold: it scales by itself again.")(command)
+    return click.option("--hold", callback=_hold, metavar="TIME", help=text)(command)
+
+
+def scaled(count: int | None, hold: float | str | None, *, auto: bool) -> dict[str, Any]:
+    """What a call says for these options. Raises UsageError."""
+    if (count is None and not auto) or (auto and hold is not None):
+        raise click.UsageError("say COUNT, with or without --hold; or --auto")
+    said = {"count": count, "hold": 0 if auto else hold}
+    return {key: value for key, value in said.items() if value is not None}
+
+
 @network.command()
 @click.argument("network_name", metavar="NETWORK", shell_complete=known_names("network"))
 @click.argument("count", type=click.IntRange(min=0), required=False)
-@click.option("--hold", callback=_hold, metavar="TIME", help="How long COUNT stands: 90s, 2h, forever (default: 10m).")
-@click.option("--auto", is_flag=True, help="End a hold: thresholds decide again.")
+@hold_options
 @new_volume_option
 @call_options
 def scale(
@@ -81,9 +101,7 @@ def scale(
 
     One that scales by itself is held at COUNT for a while.
     """
-    if (count is None and not auto) or (auto and hold is not None):
-        raise click.UsageError("say COUNT, with or without --hold; or --auto")
+    said = scaled(count, hold, auto=auto)
     platform, name = find_network(app, network_name)
-    said = {"name": name, "count": count, "hold": 0 if auto else hold}
-    system = {"platform": platform, "Network": {key: value for key, value in said.items() if value is not None}}
+    system = {"platform": platform, "Network": {"name": name, **said}}
     carry_out(app, "scaleNetwork", system, CallOptions(**options))

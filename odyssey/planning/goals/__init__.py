@@ -11,6 +11,7 @@ from odyssey.planning.goals.maintenance import MaintenanceGoal
 from odyssey.planning.goals.moves import AdmitGoal, CloseGoal, RetireGoal, StartGoal, TaskGoal, TellGoal, WithdrawGoal
 from odyssey.planning.goals.nodes import AutoGoal, CountGoal, EnsureAbsent, EnsureNodes, ScaleGoal, WeighGoal
 from odyssey.planning.goals.platform import ApplyGoal, RemovePlatformGoal
+from odyssey.planning.goals.pools import LeaveGoal, MakeMachineGoal, PoolGoal, RemoveMachineGoal
 from odyssey.planning.goals.rollouts import RestartGoal, RevisionGoal, RolloutGoal
 from odyssey.planning.goals.runs import RunGoal
 from odyssey.planning.goals.secrets import NoSecretGoal, SecretGoal
@@ -29,11 +30,15 @@ __all__ = [
     "HomeGoal",
     "HostGoal",
     "InventoryGoal",
+    "LeaveGoal",
     "LoseHostGoal",
     "MaintenanceGoal",
+    "MakeMachineGoal",
     "NoSecretGoal",
     "NoVolumesGoal",
+    "PoolGoal",
     "ReleaseGoal",
+    "RemoveMachineGoal",
     "RemovePlatformGoal",
     "RestartGoal",
     "RetireGoal",

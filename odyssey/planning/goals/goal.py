@@ -3,14 +3,21 @@
 
 from __future__ import annotations
 
+import contextlib
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from dataclasses import fields
 from typing import Any, ClassVar
 
+from odyssey.model.machines import PoolState
+from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import Builder
-from odyssey.planning.steps import Plan, PlanOptions
+from odyssey.planning.machines import count, with_room_for
+from odyssey.planning.steps import Plan, PlanOptions, PlanRefused, WatchStep
+
+GROWTH = 16
+"""Machines by which pools grow for one call at most: each costs one more plan."""
 
 
 class Goal(ABC):
@@ -70,4 +77,28 @@ def plan(snapshot: Snapshot, goal: Goal, options: PlanOptions | None = None) -> 
     neighbour files.
     """
     builder = Builder(snapshot, options or PlanOptions())
-    return builder.finish(goal.plan(builder))
+    try:
+        return builder.finish(goal.plan(builder))
+    except PlanRefused:
+        if builder.options.grow and (grown := _grown(snapshot, goal, builder)) is not None:
+            return grown
+        raise
+
+
+def _grown(snapshot: Snapshot, goal: Goal, refused: Builder) -> Plan | None:
+    """The plan that first waits for the fewest new machines with which the goal is reached; None if there is none."""
+    imagined, builder = snapshot, refused
+    for _ in range(GROWTH):
+        if not builder.homeless or (larger := with_room_for(imagined, builder.homeless[0])) is None:
+            return None
+        imagined = larger
+        builder = Builder(imagined, refused.options)
+        names = sorted({one.pool for name, one in imagined.machines.items() if name not in snapshot.machines})
+        for roster in (one for one in Roster.all(imagined) if one.pool.name in names):
+            wanted = max(roster.wanted.count, len(roster.staying))
+            count(builder, roster.pool, PoolState(wanted), "nodes find no room")
+        builder.wait(WatchStep(pools=tuple(names)))
+        builder.notes.append("nodes find no room without more machines; once those are there, the rest is planned anew")
+        with contextlib.suppress(PlanRefused):
+            return builder.finish(goal.plan(builder))
+    return None

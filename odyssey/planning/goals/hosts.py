@@ -17,6 +17,8 @@ from odyssey.model.state import NodeState
 from odyssey.planning.builder import Builder, titled
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.goals.inventory import InventoryGoal
+from odyssey.planning.goals.pools import remove
+from odyssey.planning.machines import forget
 from odyssey.planning.operations import ADD, CUT, RETIRE, Draft, listed
 from odyssey.planning.steps import PlanRefused, WatchStep
 
@@ -52,7 +54,7 @@ class HostGoal(Goal):
             draft.change(host_document(self.host), wanted.document() if self.use != OPEN else None)
             draft.event("host.use", host=self.host, use=self.use, reason=self.reason)
             builder.add(draft)
-        if self.use == DRAINING and any(node.host == self.host for node in builder.now.nodes.values()):
+        if self.use == DRAINING and any(node.is_on(self.host) for node in builder.now.nodes.values()):
             builder.wait(WatchStep(host=self.host))
         return {host_document(self.host)}
 
@@ -121,33 +123,42 @@ class ReleaseGoal(Goal):
 
 @dataclass(frozen=True)
 class LoseHostGoal(Goal):
-    """A host that never comes back has left: its nodes are taken out of all switches, and it is in no inventory."""
+    """A host that never comes back has left, with its `machines`: no switch knows their nodes any more."""
 
     kind = "loseHost"
     places = False
     host: str
+    machines: tuple[str, ...] = ()
 
     def gives_up(self) -> Mapping[str, str]:
-        return {self.host: f"host {self.host} was given up"}
+        return dict.fromkeys((self.host, *self.machines), f"host {self.host} was given up")
 
     def plan(self, builder: Builder) -> Iterable[str]:
         inventory = builder.now.inventory
         if inventory is None or self.host not in inventory.hosts:
             return {"inventory"}
-        if self.host in builder.now.present:
-            expected = "a host whose agent is away: this one answers; odysseyctl host drain empties it"
+        inside = [one for one in builder.now.machines.values() if one.within == self.host]
+        if there := sorted(builder.now.present & {self.host, *(one.name for one in inside)}):
+            expected = f"a host whose agent is away: {there[0]} answers; odysseyctl host drain empties it"
             raise PlanRefused(fault(PATH, self.host, expected))
         builder.reason = self.gives_up()[self.host]
-        nodes = [node for node in builder.now.nodes.values() if node.host == self.host]
+        nodes = sorted((node for node in builder.now.nodes.values() if node.is_on(self.host)), key=lambda one: one.name)
         keys = sorted({node.key for node in nodes})
         users = {user for key in keys for user in builder.now.dependents(key)}
+        locks = {host_document(self.host), *map(network_document, (*keys, *users))}
         if nodes:
-            fence(builder, sorted(nodes, key=lambda node: node.name), builder.reason)
-        locks = InventoryGoal(_without(inventory.document, self.host)).plan(builder)
-        return {host_document(self.host), *locks, *map(network_document, (*keys, *users))}
+            fence(builder, nodes, builder.reason)
+        if (machine := builder.now.machines.get(self.host)) is not None:
+            remove(builder, machine, builder.reason)
+            return locks
+        if inside:
+            draft = Draft(f"give up {listed(one.name for one in inside)}", ADD)
+            forget(builder, draft, inside, builder.reason)
+            builder.add(draft)
+        return locks.union(InventoryGoal(_without(inventory, self.host)).plan(builder))
 
 
-def _without(document: Mapping[str, Any], host: str) -> dict[str, Any]:
-    left = deepcopy(dict(document))
+def _without(inventory: Inventory, host: str) -> dict[str, Any]:
+    left = deepcopy(dict(inventory.document))
     del left["hosts"][host]
     return left

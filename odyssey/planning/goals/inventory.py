@@ -9,7 +9,7 @@ from typing import Any
 
 from odyssey.model.inventory import Inventory
 from odyssey.model.inventory_rules import inventory_faults
-from odyssey.model.naming import network_document
+from odyssey.model.naming import network_document, pool_document
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import ALL_PLATFORMS, Builder
 from odyssey.planning.documents import intent
@@ -34,7 +34,12 @@ class InventoryGoal(Goal):
         if before is None or before.document != self.document:
             draft = Draft("set the inventory", RETURN)
             draft.change("inventory", self.document)
-            follow(builder, draft, inventory)
+            for name, pool in before.pools.items() if before is not None else ():
+                # To apply it for another reason undoes no `pool scale`.
+                same = name in inventory.pools and inventory.pools[name].count == pool.count
+                if name in builder.now.pools and not same:
+                    draft.change(pool_document(name), None)
+            follow(builder, draft, inventory.holding(builder.now.machines.values()))
             after = builder.now.folded(draft.changes)
             draft.intend("admit", "inventory", inventory.for_controller(after.maintenance))
             if before is None or before.resolver != inventory.resolver:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from odyssey.model.faults import by_path, fault
 from odyssey.model.inventory import Inventory
 from odyssey.model.maintenance import Maintenance
-from odyssey.model.naming import maintenance_document
+from odyssey.model.naming import machine_document, maintenance_document
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import Builder
 from odyssey.planning.cut import cut_off
@@ -112,7 +112,7 @@ def _prefer(builder: Builder, draft: Draft) -> None:
     """Tell each connected host whose NICs to avoid change with this transaction."""
     old, new = _told(builder.now), _told(builder.now.folded(draft.changes))
     for host in sorted(builder.now.present & (old.keys() | new.keys())):
-        if old.get(host, ()) != new.get(host, ()):
+        if old.get(host, ()) != new.get(host, ()) and draft.changes.get(machine_document(host), True) is not None:
             draft.prefer(host, new.get(host, ()))
 
 
@@ -154,7 +154,7 @@ def _objections(inventory: Inventory, snapshot: Snapshot, goal: MaintenanceGoal)
     name, fabric = goal.switch, inventory.fabric
     for other in sorted(snapshot.unused().keys() - {name}):
         yield fault(PATH, name, f"no other switch out of use: {other} is (odysseyctl switch maintenance {other} off)")
-    ports = {host.name: {item.at.switch for item in host.attachments} for host in inventory.hosts.values()}
+    ports = {host.name: {item.at.switch for item in host.attachments} for host in inventory.bare.values()}
     ports = {f"host {host}": switches for host, switches in ports.items()}
     ports |= {f"border {border.name}": {port.switch for port in border.ports} for border in fabric.borders.values()}
     stations = {station: switches for station, switches in ports.items() if switches}

@@ -87,7 +87,7 @@ def test_a_newer_wish_gives_up_what_is_still_being_started(cluster: Cluster) -> 
     outlook = cluster.look()
     found = decide(replace(outlook, state=outlook.state.expecting(pending)))
     why = "revision 3 of shop/app is wanted by now"
-    assert found.give_up == {"shop-app-5": why, "shop-app-6": why}
+    assert found.give_up == {"node/shop-app-5": why, "node/shop-app-6": why}
 
 
 CANARY = {"canary": {"nodes": 1, "requests": 100, "wait": 20}}
