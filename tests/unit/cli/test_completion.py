@@ -20,7 +20,9 @@ DOCUMENTS: dict[str, Any] = {
     "platform/shop": {}, "platform/blog": {}, "network/shop/app": {}, "network/shop/db": {}, "network/blog/web": {},
     "node/shop-app-1": {}, "node/shop-app-2": {}, "node/blog-web-1": {},
 }  # fmt: skip
-INVENTORY = {"pools": {"vm": {}}, "hosts": {"h1": {}, "h2": {}}, "fabric": {"switches": {"sw1": {}}, "borders": {"edge": {}}}}
+INVENTORY = {
+    "hosts": {"h1": {}, "h2": {}}, "pools": {"vm": {}}, "fabric": {"switches": {"sw1": {}}, "borders": {"edge": {}}},
+}  # fmt: skip
 
 
 def documents(call: Call) -> dict[str, Any]:
