@@ -180,4 +180,4 @@ def _scope(service: str, path: tuple[str, ...]) -> Scope:
     """That of a service call, by the objects that it names."""
     if "Network" in path:
         return "network"
-    return "everything" if service == "setInventory" or path[-1] in ("Host", "Switch", "Pool") else "platform"
+    return "everything" if service == "setInventory" or path[-1] in ("Host", "Place", "Switch", "Pool") else "platform"

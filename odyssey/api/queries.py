@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict
 from typing import Any
 
@@ -14,6 +14,7 @@ from odyssey.api.method import Answer, Asked, Params, answers
 from odyssey.api.roles import AccessRole, Permission, authorise
 from odyssey.model.inventory import Host
 from odyssey.model.naming import wanted_document
+from odyssey.model.places import RACK, SITE, PlaceUse, hosts_in, kind_of, known_places, strictest, switches_in
 from odyssey.model.platform import RESOURCES
 from odyssey.model.quota import charged, quota_of
 from odyssey.model.state import WEIGHT
@@ -191,7 +192,7 @@ class Queries:
         use = self._view.state().use(host)
         fenced = [node["name"] for node in self._view.values("fenced/") if node["host"] == host]
         return {
-            "use": use.use, "useReason": use.reason, "fenced": fenced,
+            "use": use.use, "useReason": use.text if isinstance(use, PlaceUse) else use.reason, "fenced": fenced,
             "cut": self._cut().get(host),
         }  # fmt: skip
 
@@ -208,6 +209,32 @@ class Queries:
         if name not in hosts:
             raise RpcError("not_found", f"there is no host {name} (odysseyctl host ls){similar(name, hosts)}")
         return {**hosts[name], "observed": (await self._questions.observe([name]))[name]}
+
+    @answers("site.list")
+    async def sites(self, _: Asked) -> Answer:
+        """The sites that labels name."""
+        return {"sites": list(self._places(SITE))}
+
+    @answers("rack.list")
+    async def racks(self, _: Asked) -> Answer:
+        """The racks that labels name."""
+        return {"racks": list(self._places(RACK))}
+
+    def _places(self, kind: str) -> Iterator[Answer]:
+        state, agents = self._view.state(), self._questions.agents()
+        if state.inventory is None:
+            return
+        nodes, unused = Counter(node.host for node in state.nodes.values()), state.unused()
+        for place in (one for one in known_places(state.inventory) if kind_of(one) == kind):
+            hosts, switches = hosts_in(state.inventory, place), switches_in(state.inventory, place)
+            use = strictest(state.places[one] for one in (place, place.partition("/")[0]) if one in state.places)
+            out = sorted(switches & unused.keys())
+            yield {
+                "name": place, "use": use.use, "useReason": use.reason, "hosts": sorted(hosts),
+                "connected": sorted(hosts & agents), "switches": sorted(switches), "unused": out,
+                "lost": next(filter(None, (unused[name].lost for name in out)), None),
+                "nodes": sum(nodes[host] for host in hosts),
+            }  # fmt: skip
 
     @answers("platform.list", "platform")
     async def platforms(self, asked: Asked) -> Answer:

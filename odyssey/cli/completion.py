@@ -64,6 +64,8 @@ _KINDS: Mapping[str, Callable[[Ask], Iterable[str]]] = {
     "node": _documents("node/"),
     "host": lambda ask: (*_inventory(ask).get("hosts", {}), *_documents("machine/")(ask)),
     "pool": lambda ask: _inventory(ask).get("pools", {}),
+    "site": lambda ask: (one["name"] for one in ask("site.list", {})["sites"]),
+    "rack": lambda ask: (one["name"].removeprefix("/") for one in ask("rack.list", {})["racks"]),
     "border": lambda ask: _inventory(ask)["fabric"].get("borders", {}),
     "switch": lambda ask: _inventory(ask)["fabric"].get("switches", {}),
     "volume": lambda ask: (f"{one['host']}/{one['volume']}" for one in ask("volume.list", {})["volumes"]),

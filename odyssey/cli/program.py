@@ -32,14 +32,14 @@ VARIABLE = "_ODYSSEYCTL_COMPLETE"
 """Environment variable by which a shell asks for completions."""
 _COMMANDS = (
     "platform", "network", "rollout", "node", "exec", "run", "logs", "cp", "explain", "volume", "image", "secret",
-    "quota", "host", "pool", "deciding", "inventory", "switch", "netconf", "names", "fabric", "path", "events", "tx",
-    "call", "bus", "status", "top", "web", "login", "logout", "whoami", "role", "session", "audit", "store", "ca",
-    "setup", "join", "doctor", "completion",
+    "quota", "host", "pool", "rack", "site", "deciding", "inventory", "switch", "netconf", "names", "fabric", "path",
+    "events", "tx", "call", "bus", "status", "top", "web", "login", "logout", "whoami", "role", "session", "audit",
+    "store", "ca", "setup", "join", "doctor", "completion",
 )  # fmt: skip
 """The commands in the order of `--help`; each is a name in the module of `odyssey.cli.commands` that is called so."""
 _ELSEWHERE = {
     "call": "odyssey.cli.commands.tx", "run": "odyssey.cli.commands.exec", "logout": "odyssey.cli.commands.login",
-    "whoami": "odyssey.cli.commands.login", "lab": "lab.commands",
+    "whoami": "odyssey.cli.commands.login", "rack": "odyssey.cli.commands.site", "lab": "lab.commands",
 }  # fmt: skip
 _LAB = Path(__file__).parents[2] / "lab" / "commands.py"
 """The lab's commands lie beside the sources; an installation has none."""

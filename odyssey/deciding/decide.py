@@ -12,6 +12,7 @@ from typing import Any
 from odyssey.deciding.mover import COMING, Member, Move, Terms, move
 from odyssey.deciding.needs import HELD, awaited, due_tasks, held_back, stuck
 from odyssey.deciding.outlook import Outlook, Tries
+from odyssey.deciding.places import switch_goals
 from odyssey.deciding.rollouts import turn
 from odyssey.deciding.verdicts import Kind, verdict
 from odyssey.model.hosts import DRAINING as EMPTIED
@@ -86,7 +87,7 @@ def decide(outlook: Outlook) -> Decisions:
     if outlook.frozen is not None:
         keys = frozenset(outlook.state.networks)
         return Decisions((), dict.fromkeys(keys, outlook.frozen), held=keys)
-    goals: list[Decision] = [*_lost(outlook), *_returned(outlook)]
+    goals: list[Decision] = [*_switches(outlook), *_lost(outlook), *_returned(outlook)]
     waits: dict[str, str] = {}
     for key in sorted(outlook.state.networks):
         network = outlook.state.network(key)
@@ -157,6 +158,12 @@ def _waits(outlook: Outlook, network: Network, step: Move) -> str | None:
     if why is None or not tried.count:
         return why
     return f"{why}; {plural(tried.count, 'node')} failed before: {in_short(tried.reason)}"
+
+
+def _switches(outlook: Outlook) -> Iterator[Decision]:
+    """They come first: while a switch in use is away, nothing else can be changed."""
+    for goal, reason in switch_goals(outlook.state, outlook.switching):
+        yield Decision(goal, reason, f"switches: {reason}")
 
 
 def _lost(outlook: Outlook) -> Iterator[Decision]:

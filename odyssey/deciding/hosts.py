@@ -31,6 +31,8 @@ def cut_off(hosts: Mapping[str, object], sight: Sight) -> dict[str, str]:
 
 
 def _dark(sight: Sight, host: str) -> str:
+    if (why := sight.lost_with(host)) is not None:
+        return why
     ports = " and ".join(f"{one['switch']}:{one['port']}" for one in sight.ports_of(host))
     return f"the switches see no carrier on {ports}"
 

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from odyssey.deciding.canary import Answers
+from odyssey.deciding.places import Switching
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 
@@ -70,6 +71,8 @@ class Outlook:
     """By network, when its nodes could last not be replaced, whatever they are made from, or nobody looked."""
     busy: frozenset[str] = frozenset()
     """Hosts that still keep a node, as their own agents say, or for which a transaction waits."""
+    switching: Switching = field(default_factory=Switching)
+    """The switches that are gone with their rack or site, and those that are back."""
 
     def sees(self, node: NodeState) -> NodeSeen:
         """What is known of a node. However well it is, it serves nobody while its host is cut off."""

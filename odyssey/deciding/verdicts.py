@@ -58,7 +58,8 @@ def _cut_off(outlook: Outlook, node: NodeState, network: Network | None) -> Verd
         return Verdict(Kind.LEAVE, f"host {node.host} is {use.text}")
     if network is not None and network.stateful:
         return Verdict(Kind.KEEP, f"{cut}; it stays, because its volume is there")
-    if 2 * (dark := len(state.cut.keys() & hosts)) > len(hosts):  # so many dead ports will soon be back
+    dark = sum(state.use(host).use != DRAINING for host in state.cut.keys() & hosts)  # drained ones may be off
+    if 2 * dark > len(hosts):  # so many dead ports will soon be back
         return Verdict(Kind.KEEP, f"{cut}; but {dark} of {len(hosts)} hosts are cut off at once")
     return Verdict(Kind.LEAVE, cut)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
 
-from odyssey.model import fabric_alarms
+from odyssey.model import fabric_alarms, place_alarms
 from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.naming import NETCONF, full_key, is_controller, network_document
@@ -47,8 +47,9 @@ Source = Callable[[Sight], Iterable[Alarm]]
 def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
     """Everything that is wrong, with odysseyd's `own`, worst first; what follows from another is counted there."""
     sources: tuple[Source, ...] = (
-        _fenced, _twins, fabric_alarms.controllers, fabric_alarms.switches, _frozen, _hosts, _drains, _networks,
-        _rollouts, _unkept, fabric_alarms.cables, fabric_alarms.ports, _transactions, _netconf, _certificates, _disks,
+        _fenced, _twins, fabric_alarms.controllers, place_alarms.places, fabric_alarms.switches, _frozen, _hosts,
+        _drains, _networks, _rollouts, _unkept, fabric_alarms.cables, fabric_alarms.ports, _transactions, _netconf,
+        _certificates, _disks,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}
@@ -116,9 +117,7 @@ def _hosts(sight: Sight) -> Iterator[Alarm]:
     for host in (*sight.inventory["hosts"], *sight.machines):
         told = sight.agents.get(host)
         cut = sight.cut(host)
-        uses = (sight.documents.get(f"host/{one}", {}) for one in (host, sight.machines.get(host)))
-        drained = any(use.get("use") == EMPTIED for use in uses)
-        if host not in sight.connected and drained and not sight.nodes_on(host):
+        if (host not in sight.connected or cut) and place_alarms.drained(sight, host) and not sight.nodes_on(host):
             continue  # somebody works on it
         if host not in sight.connected:
             alarm = _away(sight, host, cut=cut)

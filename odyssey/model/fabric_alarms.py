@@ -83,7 +83,7 @@ def _away(sight: Sight, name: str) -> Alarm:
 
 def way_out(sight: Sight, name: str) -> str:
     """The command that takes a switch out of use that is away; empty where it would be refused, or leave none."""
-    spared = sight.away == [name] and not sight.unused and len(sight.switches) > 1
+    spared = sight.away == [name] and len(sight.switches) > 1
     return f"odysseyctl switch maintenance {name} on --force" if spared else ""
 
 

@@ -14,12 +14,17 @@ class Maintenance:
 
     The hosts in `avoid` were told to leave these NICs alone. Once `isolated`, its ports towards hosts are down. When it
     is `over` the switch is in use again, and the hosts that are left were away and are still to be told.
+
+    One that went with a site or rack names that `place`, and odysseyd brings it back; `lost` tells why it was taken out
+    while it was away.
     """
 
     switch: str
     isolated: bool = False
     over: bool = False
     avoid: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    place: str = ""
+    lost: str = ""
 
     @property
     def phase(self) -> str:
@@ -31,12 +36,14 @@ class Maintenance:
         """Parse the state document."""
         phase = document["phase"]
         avoid = {host: tuple(nics) for host, nics in sorted(document["avoid"].items())}
-        return cls(document["switch"], phase == "isolated", phase == "over", avoid)
+        place, lost = document.get("place", ""), document.get("lost", "")
+        return cls(document["switch"], phase == "isolated", phase == "over", avoid, place, lost)
 
     def document(self) -> dict[str, Any]:
         """The state document."""
         avoid = {host: list(nics) for host, nics in sorted(self.avoid.items())}
-        return {"switch": self.switch, "phase": self.phase, "avoid": avoid}
+        placed = {"place": self.place, "lost": self.lost} if self.place else {}
+        return {"switch": self.switch, "phase": self.phase, "avoid": avoid, **placed}
 
     def for_controller(self) -> dict[str, bool]:
         """What the controller's inventory says of the switch."""

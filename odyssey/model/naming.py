@@ -141,6 +141,11 @@ def revision_document(key: str, number: int) -> str:
     return f"revision/{key}/{number}"
 
 
+def place_document(place: str) -> str:
+    """Key of the document that tells how a site or a rack is used."""
+    return f"place/{place}"
+
+
 def host_document(host: str) -> str:
     """Key of the document that tells how a host is used."""
     return f"host/{host}"

@@ -42,6 +42,7 @@ _SENTENCES = {
     "image.loaded": "{host} has got an image",
     "inventory.changed": "the inventory was applied",
     "host.use": "{host} is {use}",
+    "place.use": "{place} is {use}",
     "host.lost": "{host} is lost",
     "pool.scaled": "pool {pool} goes from {from} to {to} machines",
     "machine.made": "{machine} has joined, within {within}",

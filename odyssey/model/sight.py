@@ -4,11 +4,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
 
+from odyssey.model.naming import maintenance_document
 from rdmp.tls import Certificate
 
 Json = Mapping[str, Any]
@@ -146,6 +147,22 @@ class Sight:
         """Switches in use that are not connected to the controller."""
         return [name for name, switch in self.switches.items() if not switch.get("connected")]
 
+    @cached_property
+    def reached(self) -> frozenset[str]:
+        """Switches that are connected to the controller, in use or not."""
+        return frozenset(name for name, switch in part(self.fabric, "switches").items() if switch.get("connected"))
+
+    @property
+    def links(self) -> Sequence[Json]:
+        """The controller's view of the trunks."""
+        found: Sequence[Json] = () if isinstance(self.fabric, Silence) else self.fabric.get("links", ())
+        return found
+
+    def carriers(self, switches: Collection[str]) -> list[bool | None]:
+        """Whether the trunks to these switches are up, as far as connected ones tell: what others told last is old."""
+        ports = (port for name in self.reached for port in part(self.fabric, "switches")[name]["ports"])
+        return [one["up"] for one in ports if (to := one["attached"])["kind"] == "switch" and to["name"] in switches]
+
     @property
     def blocked(self) -> bool:
         """Whether the controller refuses every change because a switch is away: its configuration may allow that."""
@@ -184,10 +201,15 @@ class Sight:
         return [(key, port) for key, port in self.ports.items() if port["attached"]["name"] == name]
 
     def cut(self, host: str) -> bool:
-        """Whether every cable of a host to a switch that is in use is known to be dead."""
+        """Whether every cable of a host to a switch that is in use is known to be dead, or it has none left."""
         keys = [port_subject(one["switch"], one["port"]) for one in self.ports_of(host)]
         states = [self.ports[key]["up"] for key in keys if key in self.ports]
-        return bool(states) and all(up is False for up in states)
+        return all(up is False for up in states) if states else self.lost_with(host) is not None
+
+    def lost_with(self, host: str) -> str | None:
+        """Why odysseyd goes on without a switch of a host; None if it does not."""
+        states = (self.documents.get(maintenance_document(one["switch"]), {}) for one in self.ports_of(host))
+        return next((str(one["lost"]) for one in states if one.get("lost")), None)
 
     def ports_of(self, host: str) -> Sequence[Json]:
         """The switch ports on which a host hangs, or its hypervisor."""

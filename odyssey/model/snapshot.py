@@ -18,12 +18,14 @@ from odyssey.model.naming import (
     homes_document,
     host_document,
     machine_document,
+    place_document,
     pool_document,
     revision_document,
     rollout_document,
     secret_document,
     wanted_document,
 )
+from odyssey.model.places import PlaceUse, places_of, strictest, switches_in
 from odyssey.model.platform import Network, Platform, Task
 from odyssey.model.revisions import TEMPLATE, Revision, Rollout
 from odyssey.model.secrets import Secret
@@ -48,7 +50,8 @@ class Snapshot:
 
     `revisions` (``shop/app/2``) tell what nodes are made from, `rollouts` how far networks have come with that, and
     `wanted` what platforms become once those are over. `uses` tell how hosts are used that are not simply open, and
-    `fenced` which nodes were taken from hosts that were lost, by ``host/node``.
+    `fenced` which nodes were taken from hosts that were lost, by ``host/node``. `places` is to sites and racks what
+    `uses` is to hosts.
 
     `secrets` are those that somebody has set or removed, by ``shop/db-password``.
 
@@ -81,6 +84,7 @@ class Snapshot:
     rollouts: Mapping[str, Rollout] = field(default_factory=dict)
     wanted: Mapping[str, Platform] = field(default_factory=dict)
     uses: Mapping[str, HostUse] = field(default_factory=dict)
+    places: Mapping[str, PlaceUse] = field(default_factory=dict)
     fenced: Mapping[str, Fenced] = field(default_factory=dict)
     secrets: Mapping[str, Secret] = field(default_factory=dict)
     machines: Mapping[str, Machine] = field(default_factory=dict)
@@ -113,6 +117,7 @@ class Snapshot:
         inventory = self.inventory
         tables: dict[str, dict[str, Any]] = {
             "platform": dict(self.platforms), "network": dict(self.networks), "node": dict(self.nodes),
+            "place": dict(self.places),
             "maintenance": dict(self.maintenance), "homes": dict(self.left), "revision": dict(self.revisions),
             "rollout": dict(self.rollouts), "wanted": dict(self.wanted), "host": dict(self.uses),
             "fenced": dict(self.fenced), "secret": dict(self.secrets),
@@ -130,7 +135,7 @@ class Snapshot:
             inventory = inventory.holding(tables["machine"].values())
         return replace(
             self, index=self.index + 1, inventory=inventory, platforms=tables["platform"], networks=tables["network"],
-            nodes=tables["node"], maintenance=tables["maintenance"], left=tables["homes"],
+            nodes=tables["node"], maintenance=tables["maintenance"], left=tables["homes"], places=tables["place"],
             revisions=tables["revision"], rollouts=tables["rollout"], wanted=tables["wanted"],
             uses=tables["host"], fenced=tables["fenced"], secrets=tables["secret"],
             machines=tables["machine"], pools=tables["pool"],
@@ -150,6 +155,7 @@ class Snapshot:
         documents |= {rollout_document(key): rollout.document() for key, rollout in self.rollouts.items()}
         documents |= {wanted_document(name): platform.document for name, platform in self.wanted.items()}
         documents |= {host_document(name): use.document() for name, use in self.uses.items()}
+        documents |= {place_document(name): use.document() for name, use in self.places.items()}
         documents |= {f"fenced/{place}": node.document() for place, node in self.fenced.items()}
         documents |= {secret_document(key): secret.document() for key, secret in self.secrets.items()}
         documents |= {machine_document(name): machine.document() for name, machine in self.machines.items()}
@@ -171,6 +177,30 @@ class Snapshot:
     def unused(self) -> dict[str, Maintenance]:
         """The switches that are out of use now."""
         return {name: item for name, item in self.maintenance.items() if not item.over}
+
+    def uses_around(self, labels: Mapping[str, str]) -> list[PlaceUse]:
+        """How the site and the rack that these labels name are used, where they are not simply open."""
+        return [self.places[place] for place in places_of(labels) if place in self.places]
+
+    def drained_place(self, labels: Mapping[str, str]) -> bool:
+        """Whether these labels name a site or a rack that is drained."""
+        return any(use.use == EMPTIED for use in self.uses_around(labels))
+
+    def drained_switch(self, name: str) -> bool:
+        """Whether a switch of the inventory stands in a site or a rack that is drained."""
+        return self.inventory is not None and self.drained_place(self.inventory.fabric.switches[name].labels)
+
+    def unisolated(self, place: str) -> frozenset[str]:
+        """The switches of a place that its drain has still to isolate; those that a person took out are not its own."""
+        done = {name for name, one in self.unused().items() if one.isolated or not one.place}
+        return switches_in(self.inventory, place) - done if self.inventory is not None else frozenset()
+
+    def stranded(self, host: str) -> bool:
+        """Whether all switches of a host are out of use."""
+        if not self.maintenance or self.inventory is None or host not in self.inventory.hosts:
+            return False
+        states = [self.maintenance.get(item.at.switch) for item in self.inventory.hosts[host].attachments]
+        return bool(states) and all(one is not None and not one.over for one in states)
 
     def network(self, key: str) -> Network | None:
         """The definition of the network ``shop/app``, or None."""
@@ -279,7 +309,11 @@ class Snapshot:
         return host in self.cut or self.use(host).use == EMPTIED
 
     def _use(self, host: str) -> HostUse:
-        return self.uses.get(host, HostUse())
+        """How a host is used, by itself or with its rack or site."""
+        own = self.uses.get(host, HostUse())
+        if not self.places or self.inventory is None or host not in self.inventory.hosts:
+            return own
+        return strictest((own, *self.uses_around(self.inventory.hosts[host].labels)))
 
     def closed(self, host: str, *, returning: bool = False) -> str | None:
         """Why no new node may start on a host, None if one may.
@@ -290,6 +324,8 @@ class Snapshot:
             return self.cut[host]
         if (use := self.use(host)).use != OPEN and (use.stops or not returning):
             return use.text
+        if self.stranded(host):
+            return "its switches are out of use"
         old = sorted({self.told(node.platform, node.name) for node in self.fenced.values() if node.host == host})
         return f"{', '.join(old)} of before the host was lost have to end first" if old else None
 
@@ -336,6 +372,7 @@ _PARSERS: Mapping[str, Callable[[str, Mapping[str, Any]], Any]] = {
     "rollout": lambda _, document: Rollout.parse(document),
     "wanted": lambda _, document: Platform.parse(document),
     "host": lambda _, document: HostUse.parse(document),
+    "place": lambda _, document: PlaceUse.parse(document),
     "fenced": lambda _, document: Fenced.parse(document),
     "secret": lambda _, document: Secret.parse(document),
     "machine": lambda _, document: Machine.parse(document),

@@ -15,6 +15,7 @@ from odyssey.deciding.hosts import frozen
 from odyssey.deciding.needs import missing
 from odyssey.deciding.outlook import Left, NodeSeen, Outlook, Tries
 from odyssey.deciding.pools import Need, tend
+from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.naming import network_document, network_key
 from odyssey.model.roster import Roster
 from odyssey.model.sight import NO_QUOTA, NO_ROOM
@@ -38,10 +39,12 @@ from rdmp.rpc import RpcError
 
 _log = logging.getLogger(__name__)
 SUBJECT = "odysseyd"
-TOPICS = ("node.*", "peer.*", "switch.*", "platform.*", "rollout.*", "host.*", "pool.*")
+TOPICS = ("node.*", "peer.*", "switch.*", "platform.*", "rollout.*", "host.*", "pool.*", "place.*")
 """Events after which it is looked at once."""
 _ADMISSION = ("switch.wanted", "node.admitted")
 """But for these: a look would take the processor from an admission, whose end is news anyway."""
+_FABRIC = ("switch.port", "switch.connected", "switch.lost", "switch.maintenance", "place.use")
+"""After these the switches are asked anew."""
 SOON = 0.5
 """Seconds between two looks while something only takes its time."""
 PAUSE = 0.05
@@ -112,7 +115,7 @@ class Decider:
         while True:
             try:
                 async for event in self._hub.follow(TOPICS):
-                    if event.topic == "switch.port":
+                    if event.topic in _FABRIC:
                         self._hosts.look_again()
                     if event.topic not in _ADMISSION:
                         self._news.set()
@@ -170,7 +173,7 @@ class Decider:
         }
         self._engine.ill = {name: one.reason or "not healthy" for name, one in seen.items() if one.healthy is False}
         self._condemned &= state.nodes.keys()
-        if (was := self._outlook) is not None and (was.state.uses, was.state.machines) != (state.uses, state.machines):
+        if self._outlook is not None and _uses(self._outlook.state) != _uses(state):
             self._refused.clear()  # there may be room now
         self._refused = _recent(self._refused, state, now - REFUSED_SECONDS)
         self._tries = _recent(self._tries, state, now - FORGIVEN)
@@ -179,14 +182,16 @@ class Decider:
             state, now, seen, since=since, left=self._connections(state), tries=dict(self._tries),
             condemned=frozenset(self._condemned), lost=lost, frozen=self._frozen(state), refused=dict(self._refused),
             begun=begun, answers=await self._callers.answers(state),
-            held={key: self._held.get(key, self._began) for key in state.networks},
+            held={key: self._held.get(key, self._began) for key in state.networks}, switching=self._hosts.switching,
             busy=frozenset(filter(answers.get, answers)) | self._hosts.awaited(),
         )  # fmt: skip
 
     def _frozen(self, state: Snapshot) -> str | None:
         """Why nothing is moved at all; a person may know better, until most hosts are back."""
         hosts = state.inventory.bare if state.inventory is not None else {}
-        why = frozen(hosts, self._hosts.silent())
+        silent = self._hosts.silent()
+        off = {host for host in silent if state.use(host).use == EMPTIED}  # somebody works on them
+        why = frozen({name: host for name, host in hosts.items() if name not in off}, silent)
         self._thawed = self._thawed and why is not None
         if (why is not None and not self._thawed) is not self._is_frozen:
             self._is_frozen = not self._is_frozen
@@ -336,6 +341,11 @@ class Decider:
 
 
 _TOLD = ("healthy", "seconds", "failures", "deaths", "reason", "told")
+
+
+def _uses(state: Snapshot) -> tuple[object, ...]:
+    """All that people, or odysseyd, say of where nodes may start."""
+    return state.uses, state.places, state.maintenance, state.machines
 
 
 def _recent(tries: Mapping[str, Tries], state: Snapshot, since: float) -> dict[str, Tries]:

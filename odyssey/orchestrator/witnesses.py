@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from odyssey.deciding.hosts import cut_off, lost_hosts
+from odyssey.deciding.places import Switching, given_up, switching
 from odyssey.model.naming import CONTROLLER
 from odyssey.model.sight import Sight
 from odyssey.orchestrator.questions import Questions, each
@@ -33,6 +34,8 @@ MACHINE_ROUNDS = 4
 """So often the nodes of a silent machine are pinged: each round ends when anybody on its hypervisor sends."""
 LOOK_SECONDS = 10.0
 """So often the ports are looked at although every agent answers."""
+WARY_SECONDS = 1.0
+"""And so often while a switch is away, or out of use with its rack or site."""
 CUT_SECONDS = 3.0
 """A host without a live cable whose agent answers has so long to get one back: somebody may be at the plugs."""
 START_SECONDS = 10.0
@@ -53,6 +56,8 @@ class Witnesses:
         self._unanswered: Counter[str] = Counter()
         self._cut: dict[str, tuple[float, str]] = {}  # since when, and how that is known
         self._next_look = 0.0
+        self.switching = Switching()
+        """What `lost` has just seen of the switches of racks and sites."""
         self.started = asyncio.get_running_loop().time()
 
     async def health(self) -> Mapping[str, Mapping[str, Any]]:
@@ -106,17 +111,22 @@ class Witnesses:
         suspects = silent | (self._unanswered.keys() & needed)
         self._deaf = {host: unasked for host, unasked in self._deaf.items() if host in suspects}
         now = asyncio.get_running_loop().time()
+        self.switching = Switching()
         if not (suspects or self._cut or now >= self._next_look):
             return {}
         if (sight := await self._look()) is None:
             return {}
-        self._next_look = now + LOOK_SECONDS
+        state = self._view.state()
+        wary = sight.away or any(one.place for one in state.unused().values())
+        self._next_look = now + (WARY_SECONDS if wary else LOOK_SECONDS)
+        if now - self.started >= START_SECONDS:
+            self.switching = switching(state, sight, self._questions.agents())
         cut = cut_off(self._hosts(), sight)
         self._cut = {host: (self._cut.get(host, (now,))[0], reason) for host, reason in cut.items()}
         if asked := [host for host in suspects if not sight.cut(host)]:
             self._listen(asked)
         deaf = [host for host, unasked in self._deaf.items() if all(map(sight.is_off, unasked))]
-        return lost_hosts(sight, silent, deaf)
+        return lost_hosts(sight, silent, deaf) | ({} if sight.blocked else given_up(state, silent))
 
     def awaited(self) -> frozenset[str]:
         """The participants for which a transaction waits."""
@@ -128,7 +138,7 @@ class Witnesses:
         return {host: reason for host, (since, reason) in self._cut.items() if now - since >= CUT_SECONDS}
 
     def look_again(self) -> None:
-        """A port has changed."""
+        """A port or a switch has changed."""
         self._next_look = 0.0
 
     def _listen(self, hosts: Sequence[str]) -> None:
@@ -138,8 +148,10 @@ class Witnesses:
 
     async def _hear(self, hosts: Sequence[str]) -> None:
         told = await each(hosts, self._heard)
-        self._deaf = {host: one.get("unasked", ()) for host, one in told.items() if one.get("heard") is False}
-        self._changed()
+        deaf = {host: one.get("unasked", ()) for host, one in told.items() if one.get("heard") is False}
+        before, self._deaf = self._deaf, deaf
+        if deaf != before:  # of a site that is cut off nothing is heard at once, again and again
+            self._changed()
 
     async def _heard(self, host: str) -> Mapping[str, Any]:
         """Whether anything comes from a host. Machines share the ports of their hypervisor, so that one counts."""

@@ -10,14 +10,14 @@ from odyssey.model.inventory import Fabric
 
 
 def cut_off(
-    fabric: Fabric, stations: Mapping[str, Set[str]], switch: str, unused: Collection[str] = ()
+    fabric: Fabric, stations: Mapping[str, Set[str]], switches: Set[str], unused: Collection[str] = ()
 ) -> tuple[str, str] | None:
-    """Two stations that reach each other now and would not without `switch`; None if there are none.
+    """Two stations that reach each other now and would not without `switches`; None if there are none.
 
-    `stations` are the switches on which each host and border hangs. A station that hangs on `switch` alone is left
+    `stations` are the switches on which each host and border hangs. A station that hangs on `switches` alone is left
     out: it loses everybody. O(links + stations + groups^2); there are as many groups as sets of separate parts.
     """
-    now, then = _parts(fabric, set(unused)), _parts(fabric, {switch, *unused})
+    now, then = parts(fabric, set(unused)), parts(fabric, {*switches, *unused})
     groups: dict[tuple[frozenset[str], frozenset[str]], str] = {}
     for station in sorted(stations):
         reached = _reached(then, stations[station])
@@ -34,7 +34,7 @@ def _reached(part_of: Mapping[str, str], switches: Set[str]) -> frozenset[str]:
     return frozenset(part_of[name] for name in switches if name in part_of)
 
 
-def _parts(fabric: Fabric, without: Set[str]) -> dict[str, str]:
+def parts(fabric: Fabric, without: Set[str]) -> dict[str, str]:
     """Each switch and the name of the part it is in: the first switch of that part."""
     ends: dict[str, set[str]] = {name: set() for name in fabric.switches if name not in without}
     for one, other in fabric.links:

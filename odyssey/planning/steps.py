@@ -8,6 +8,7 @@ from dataclasses import asdict, astuple, dataclass, field, replace
 from typing import Any
 
 from odyssey.model.naming import pool_document
+from odyssey.model.places import called
 from odyssey.model.snapshot import WISHES
 from schemas import Fault, mark
 
@@ -72,7 +73,7 @@ class TransactionStep:
 
         def stamp(key: str, document: Mapping[str, Any]) -> Mapping[str, Any]:
             kind = key.partition("/")[0]
-            if kind in ("revision", "rollout", "host", "secret", "pool"):
+            if kind in ("revision", "rollout", "host", "secret", "pool", "place"):
                 return {**document, **{name: document.get(name) or value for name, value in signature.items()}}
             return {**document, "tx": tx} if kind == "node" else document
 
@@ -176,18 +177,23 @@ class WatchStep:
     """Watch what the orchestrator does of its own accord; nothing of it is done by the plan.
 
     That is until the nodes of `networks` (``shop/app``) have these revisions, until nothing is left on `host` that
-    has to leave it, and until `pools` have their machines.
+    has to leave it, and until `pools` have their machines. A `place` is watched until it is drained, or else until
+    these `switches` are in use again.
     """
 
     networks: Mapping[str, int] = field(default_factory=dict)
     host: str = ""
     pools: tuple[str, ...] = ()
+    place: str = ""
+    switches: tuple[str, ...] = ()
 
     @property
     def title(self) -> str:
         """What the step does."""
         if self.pools:
             return f"wait for the machines of {', '.join(self.pools)}"
+        if self.place:
+            return f"{'use the switches of' if self.switches else 'empty'} {called(self.place)}"
         return f"empty host {self.host}" if self.host else f"replace the nodes of {', '.join(sorted(self.networks))}"
 
     def summary(self) -> dict[str, Any]:

@@ -37,6 +37,7 @@ def _all(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     yield from _compare("host", before.uses, after.uses, lambda use: use.text, gone="open again")
     yield from _compare("pool", _pools(before), _pools(after), _pool_text)
     yield from _compare("machine", before.machines, after.machines, lambda one: f"within {one.within}")
+    yield from _compare("place", before.places, after.places, lambda use: use.use, gone="open again")
     yield from _compare("switch", before.maintenance, after.maintenance, _switch_text, gone="in use again")
     yield from _compare(
         "platform",

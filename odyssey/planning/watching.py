@@ -3,15 +3,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
 from odyssey.model.hosts import DRAINING
+from odyssey.model.places import called, hosts_in
 from odyssey.model.revisions import DONE, FAILED, PAUSED
 from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.operations import listed
+from odyssey.planning.sparing import needed
 from odyssey.planning.steps import WatchStep
 from rdmp.texts import plural
 
@@ -36,6 +38,8 @@ def stands(snapshot: Snapshot, step: WatchStep, why: Mapping[str, str]) -> list[
     """How all stands that a step watches. `why` tells for networks what nothing can be done about yet."""
     found = [_rollout(snapshot, key, revision, why.get(key)) for key, revision in sorted(step.networks.items())]
     found += [_pooled(snapshot, pool, why) for pool in step.pools]
+    if step.place:
+        found.append(_restored(snapshot, step) if step.switches else _vacated(snapshot, step.place, why))
     return [*found, *([_emptied(snapshot, step.host, why)] if step.host else [])]
 
 
@@ -88,17 +92,48 @@ def _emptied(snapshot: Snapshot, host: str, why: Mapping[str, str]) -> Standing:
     if snapshot.use(host).use != DRAINING:
         text = f"host {host} is drained no more"
         return Standing(host, text, True, text, code="superseded")
-    left = leaving(snapshot, host)
+    return _nodes_left(snapshot, host, {host}, why)
+
+
+def _vacated(snapshot: Snapshot, place: str, why: Mapping[str, str]) -> Standing:
+    """How far a site or a rack is drained: its hosts, then its switches."""
+    name, use = called(place), snapshot.places.get(place)
+    if use is None or use.use != DRAINING or snapshot.inventory is None:
+        return Standing(name, f"{name} is drained no more", True, f"{name} is drained no more", code="superseded")
+    nodes = _nodes_left(snapshot, name, hosts_in(snapshot.inventory, place), why)
+    if not nodes.over or nodes.error is not None:
+        return nodes
+    if not (switches := snapshot.unisolated(place)):
+        return Standing(name, "empty, and no switch of it is in use", True)
+    if not use.force and (lacks := "; ".join(needed(snapshot, switches - snapshot.unused().keys()))):
+        error = f"the switches of {name} stay in use until there is {lacks}"
+        return Standing(name, "empty", True, error, code="staying")
+    return Standing(name, f"empty; waiting until nothing uses {listed(sorted(switches))}", False)
+
+
+def _restored(snapshot: Snapshot, step: WatchStep) -> Standing:
+    """How far the switches of a site or a rack are in use again."""
+    name, out = called(step.place), [one for one in step.switches if one in snapshot.unused()]
+    if any(snapshot.drained_switch(one) or not snapshot.maintenance[one].place for one in out):
+        return Standing(name, "taken out of use anew", True, f"{name} was taken out of use anew", code="superseded")
+    text = f"waiting until {listed(out)} can be filled, with a live trunk" if out else "its switches are in use"
+    return Standing(name, text, not out)
+
+
+def _nodes_left(snapshot: Snapshot, subject: str, hosts: Set[str], why: Mapping[str, str]) -> Standing:
+    """How far hosts that are drained are empty."""
+    left = {node.name: node for host in sorted(hosts) for node in leaving(snapshot, host)}.values()
     names = {node.name for node in left}
-    staying = [node.name for node in snapshot.nodes.values() if node.is_on(host) and node.name not in names]
+    there = (node for node in snapshot.nodes.values() if node.host in hosts or node.within in hosts)
+    staying = [node.name for node in there if node.name not in names]
     text = f"{plural(len(left), 'node')} left" + (f": {listed(sorted(names))}" if left else "")
     if staying:
         text += f"; {listed(sorted(staying))} stay{'s' if len(staying) == 1 else ''}, with the volume there"
     reasons = dict.fromkeys(why[node.key] for node in left if node.key in why)
     if left or not staying:
-        return Standing(host, "; ".join([text, *reasons]), not left)
-    error = f"{listed(sorted(staying))} still run{'s' if len(staying) == 1 else ''} on {host}, where the data is"
-    return Standing(host, text, True, error, code="staying")
+        return Standing(subject, "; ".join([text, *reasons]), not left)
+    error = f"{listed(sorted(staying))} still run{'s' if len(staying) == 1 else ''} on {subject}, where the data is"
+    return Standing(subject, text, True, error, code="staying")
 
 
 def leaving(snapshot: Snapshot, host: str) -> list[NodeState]:

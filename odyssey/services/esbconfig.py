@@ -3,6 +3,6 @@
 
 from __future__ import annotations
 
-CLASSES = ("System", "Network", "Node", "Host", "Pool", "Switch", "Volume", "Secret")
+CLASSES = ("System", "Network", "Node", "Host", "Place", "Pool", "Switch", "Volume", "Secret")
 config = {"logging_enabled": False}
 import_classes = {"odyssey.services.objects": list(CLASSES)}

@@ -38,6 +38,7 @@ from odyssey.planning.goals import (
     MaintenanceGoal,
     NoSecretGoal,
     NoVolumesGoal,
+    PlaceGoal,
     PoolGoal,
     RemovePlatformGoal,
     RestartGoal,
@@ -324,6 +325,22 @@ class Pool(ServiceClass):
             raise PlanRefused(fault(f"{_SYSTEM}.Pool.name", self.name, expected))
         hold = _held(snapshot, roster.wanted.hold, self.hold) if roster.pool.scale is not None else None
         return PoolGoal(self.name, roster.wanted.count if self.count is None else self.count, hold)
+
+
+class Place(ServiceClass):
+    """A site, or a rack."""
+
+    above = System
+    name: str
+    use: str
+    reason: str | None
+    stopStateful: bool | None  # as the call has it
+    force: bool | None
+
+    @service("usePlace", asks_switches=True)
+    def employ(self, _: Snapshot) -> PlaceGoal:
+        """The place is open, or it is cordoned or drained."""
+        return PlaceGoal(self.name, self.use, self.reason or "", bool(self.stopStateful), bool(self.force))
 
 
 class Switch(ServiceClass):

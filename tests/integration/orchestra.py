@@ -155,7 +155,7 @@ class Recorder(Participant):
                 self.generation, self.leads = params["generation"], method == "lead"
                 return {"failed": {}}
             case "switches":
-                known = INVENTORY["fabric"]["switches"]
+                known = self.documents.get("inventory", INVENTORY)["fabric"]["switches"]
                 return {"switches": {name: {"connected": name not in self.absent} for name in known}}
             case "fabric":
                 await self._pass("fabric")

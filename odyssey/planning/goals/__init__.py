@@ -10,6 +10,7 @@ from odyssey.planning.goals.inventory import InventoryGoal
 from odyssey.planning.goals.maintenance import MaintenanceGoal
 from odyssey.planning.goals.moves import AdmitGoal, CloseGoal, RetireGoal, StartGoal, TaskGoal, TellGoal, WithdrawGoal
 from odyssey.planning.goals.nodes import AutoGoal, CountGoal, EnsureAbsent, EnsureNodes, ScaleGoal, WeighGoal
+from odyssey.planning.goals.places import DropGoal, PlaceGoal, RestoreGoal, VacateGoal
 from odyssey.planning.goals.platform import ApplyGoal, RemovePlatformGoal
 from odyssey.planning.goals.pools import LeaveGoal, MakeMachineGoal, PoolGoal, RemoveMachineGoal
 from odyssey.planning.goals.rollouts import RestartGoal, RevisionGoal, RolloutGoal
@@ -23,6 +24,7 @@ __all__ = [
     "AutoGoal",
     "CloseGoal",
     "CountGoal",
+    "DropGoal",
     "EnsureAbsent",
     "EnsureNodes",
     "FenceGoal",
@@ -36,11 +38,13 @@ __all__ = [
     "MakeMachineGoal",
     "NoSecretGoal",
     "NoVolumesGoal",
+    "PlaceGoal",
     "PoolGoal",
     "ReleaseGoal",
     "RemoveMachineGoal",
     "RemovePlatformGoal",
     "RestartGoal",
+    "RestoreGoal",
     "RetireGoal",
     "RevisionGoal",
     "RolloutGoal",
@@ -50,6 +54,7 @@ __all__ = [
     "StartGoal",
     "TaskGoal",
     "TellGoal",
+    "VacateGoal",
     "WeighGoal",
     "WithdrawGoal",
     "plan",

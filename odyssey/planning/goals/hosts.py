@@ -12,6 +12,7 @@ from odyssey.model.faults import fault
 from odyssey.model.hosts import CORDONED, DRAINING, OPEN, Fenced, HostUse
 from odyssey.model.inventory import Inventory
 from odyssey.model.naming import binding_document, fenced_document, host_document, network_document, node_document
+from odyssey.model.places import PlaceUse
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.builder import Builder, titled
@@ -23,7 +24,7 @@ from odyssey.planning.operations import ADD, CUT, RETIRE, Draft, listed
 from odyssey.planning.steps import PlanRefused, WatchStep
 
 PATH = "$.data[0].System.Host.name"
-_ORDERS = {OPEN: "open", CORDONED: "cordon", DRAINING: "drain"}
+ORDERS = {OPEN: "open", CORDONED: "cordon", DRAINING: "drain"}
 
 
 def existing(snapshot: Snapshot, host: str) -> Inventory:
@@ -48,18 +49,20 @@ class HostGoal(Goal):
 
     def plan(self, builder: Builder) -> Iterable[str]:
         existing(builder.now, self.host)
-        wanted, before = HostUse(self.use, self.reason, self.stops), builder.now.use(self.host)
+        wanted, before = HostUse(self.use, self.reason, self.stops), builder.now.uses.get(self.host, HostUse())
         if replace(before, at="", by="") != wanted:
-            draft = Draft(f"{_ORDERS[self.use]} host {self.host}", ADD)
+            draft = Draft(f"{ORDERS[self.use]} host {self.host}", ADD)
             draft.change(host_document(self.host), wanted.document() if self.use != OPEN else None)
             draft.event("host.use", host=self.host, use=self.use, reason=self.reason)
             builder.add(draft)
+        if isinstance(use := builder.now.use(self.host), PlaceUse):
+            builder.notes.append(f"host {self.host} stays {use.text}")
         if self.use == DRAINING and any(node.is_on(self.host) for node in builder.now.nodes.values()):
             builder.wait(WatchStep(host=self.host))
         return {host_document(self.host)}
 
     def undone(self, before: Snapshot) -> Goal:
-        use = before.use(self.host)
+        use = before.uses.get(self.host, HostUse())
         return HostGoal(self.host, use.use, use.reason, use.stops)
 
 

@@ -9,18 +9,19 @@ stores how far it went (`odyssey.model.maintenance`), so the way goes on from th
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 
 from odyssey.model.faults import by_path, fault
-from odyssey.model.inventory import Inventory
+from odyssey.model.inventory import Host, Inventory
 from odyssey.model.maintenance import Maintenance
 from odyssey.model.naming import machine_document, maintenance_document
+from odyssey.model.places import command, places_of
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import Builder
-from odyssey.planning.cut import cut_off
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.operations import AVOID, RETURN, Draft, listed
+from odyssey.planning.sparing import needed, stations
 from odyssey.planning.steps import PlanRefused, QuietStep
 from schemas import Fault
 
@@ -32,7 +33,7 @@ QUIET_PACKETS = 10.0
 QUIET_TIMEOUT = 30.0
 """Seconds until nothing uses a switch any more that hosts and other switches were told to leave."""
 
-_ANYWAY = "--force does it all the same"
+ANYWAY = "--force does it all the same"
 
 
 @dataclass(frozen=True)
@@ -60,20 +61,33 @@ class MaintenanceGoal(Goal):
 
 
 def _take_out(builder: Builder, inventory: Inventory, goal: MaintenanceGoal) -> None:
-    standing = builder.now.unused().get(goal.switch)
-    if standing is None:
+    name = goal.switch
+    if (standing := builder.now.unused().get(name)) is None:
         if faults := by_path(_objections(inventory, builder.now, goal)):
             raise PlanRefused(*faults)
-        earlier = builder.now.maintenance.get(goal.switch)
-        told = dict(earlier.avoid) if earlier is not None else {}
-        standing = Maintenance(goal.switch, avoid={**told, **_avoidable(inventory, builder.now, goal.switch)})
-        _store(builder, f"leave switch {goal.switch}", AVOID, goal.switch, standing)
-    if standing.isolated:
-        return
-    ports = sorted({port for host in inventory.hosts.values() for port in host.ports_on(goal.switch)})
-    if ports:
-        builder.wait(QuietStep(goal.switch, tuple(ports), QUIET_PACKETS, QUIET_TIMEOUT, required=not goal.force))
-    _store(builder, f"isolate switch {goal.switch}", AVOID, goal.switch, replace(standing, isolated=True))
+        store(builder, f"leave switch {name}", AVOID, {name: leaving(builder.now, Maintenance(name))})
+    elif standing.place:  # it is a person's from now on, and does not come back with its place
+        store(builder, f"keep switch {name} out of use", AVOID, {name: replace(standing, place="", lost="")})
+    if not (standing := builder.now.maintenance[name]).isolated:
+        isolate(builder, [standing], goal.force)
+
+
+def leaving(snapshot: Snapshot, state: Maintenance) -> Maintenance:
+    """`state` of a switch that is in use, with the hosts that are to leave it."""
+    assert snapshot.inventory is not None
+    earlier = snapshot.maintenance.get(state.switch, state)
+    return replace(state, avoid={**earlier.avoid, **_avoidable(snapshot.inventory, snapshot, state)})
+
+
+def isolate(builder: Builder, states: Sequence[Maintenance], force: bool) -> None:
+    """Append the waits until nothing uses switches that are out of use, and the transaction that closes their ports."""
+    assert builder.now.inventory is not None
+    for state in states:
+        ports = sorted({port for host in _users(builder.now.inventory, state) for port in host.ports_on(state.switch)})
+        if ports and not state.lost:
+            builder.wait(QuietStep(state.switch, tuple(ports), QUIET_PACKETS, QUIET_TIMEOUT, required=not force))
+    isolated = {state.switch: replace(state, isolated=True) for state in states}
+    store(builder, f"isolate switch {listed(isolated)}", AVOID, isolated)
 
 
 def _bring_back(builder: Builder, name: str) -> None:
@@ -82,29 +96,38 @@ def _bring_back(builder: Builder, name: str) -> None:
         return
     if not standing.over and name not in builder.now.switches:
         raise PlanRefused(fault(PATH, name, "a switch that is connected to the controller: it is filled and checked"))
-    if standing.isolated:
-        standing = replace(standing, isolated=False)
-        _store(builder, f"open switch {name}", RETURN, name, standing)
-    away = {host: nics for host, nics in standing.avoid.items() if host not in builder.now.present}
-    if standing.over and away == standing.avoid:
-        return
-    later = f" (not yet: {listed(sorted(away))})" if away else ""
-    left = replace(standing, over=True, avoid=away) if away else None
-    _store(builder, f"use switch {name} again{later}", RETURN, name, left)
+    if not standing.over and standing.place and builder.now.drained_switch(name):
+        raise PlanRefused(fault(PATH, name, f"a switch of no drained place: {command(standing.place, 'uncordon')}"))
+    bring_back(builder, [standing])
 
 
-def _store(builder: Builder, title: str, order: tuple[str, ...], switch: str, state: Maintenance | None) -> None:
-    """Append the transaction that stores how a switch stands, and lets the controller and the hosts know."""
+def bring_back(builder: Builder, states: Sequence[Maintenance]) -> None:
+    """Append the transactions that open switches and use them again."""
+    if opened := {state.switch: replace(state, isolated=False) for state in states if state.isolated}:
+        store(builder, f"open switch {listed(opened)}", RETURN, opened)
+    left: dict[str, Maintenance | None] = {}
+    for state in states:
+        away = {host: nics for host, nics in state.avoid.items() if host not in builder.now.present}
+        if not state.over or away != state.avoid:
+            left[state.switch] = replace(state, isolated=False, over=True, avoid=away, lost="") if away else None
+    if left:
+        late = sorted({host for state in left.values() if state is not None for host in state.avoid})
+        later = f" (not yet: {listed(late)})" if late else ""
+        store(builder, f"use switch {listed(left)} again{later}", RETURN, left)
+
+
+def store(builder: Builder, title: str, order: tuple[str, ...], states: Mapping[str, Maintenance | None]) -> None:
+    """Append the transaction that stores how switches stand, and lets the controller and the hosts know."""
     inventory = builder.now.inventory
     assert inventory is not None
     draft = Draft(title, order)
-    draft.change(maintenance_document(switch), state.document() if state is not None else None)
+    for switch, state in states.items():
+        draft.change(maintenance_document(switch), state.document() if state is not None else None)
+        draft.event("switch.maintenance", switch=switch, phase="used" if state is None or state.over else state.phase)
     draft.hold("inventory")
     after = builder.now.folded(draft.changes)
     draft.intend("admit", "inventory", inventory.for_controller(after.maintenance))
     _prefer(builder, draft)
-    phase = "used" if state is None or state.over else state.phase
-    draft.event("switch.maintenance", switch=switch, phase=phase)
     builder.add(draft)
 
 
@@ -125,13 +148,18 @@ def _told(snapshot: Snapshot) -> dict[str, tuple[str, ...]]:
     return {host: tuple(sorted(nics)) for host, nics in told.items()}
 
 
-def _avoidable(inventory: Inventory, snapshot: Snapshot, switch: str) -> dict[str, tuple[str, ...]]:
+def _users(inventory: Inventory, state: Maintenance) -> list[Host]:
+    """The hosts that may send over a switch: those of a place that goes with it are empty, or gone."""
+    return [host for _, host in sorted(inventory.hosts.items()) if state.place not in places_of(host.labels)]
+
+
+def _avoidable(inventory: Inventory, snapshot: Snapshot, state: Maintenance) -> dict[str, tuple[str, ...]]:
     """NICs on a switch, of hosts that are connected and have another switch."""
     found = {}
-    for name, host in sorted(inventory.hosts.items()):
-        nics = tuple(item.nic for item in host.attachments if item.at.switch == switch)
-        if nics and len(nics) < len(host.attachments) and name in snapshot.present:
-            found[name] = nics
+    for host in _users(inventory, state):
+        nics = tuple(item.nic for item in host.attachments if item.at.switch == state.switch)
+        if nics and len(nics) < len(host.attachments) and host.name in snapshot.present:
+            found[host.name] = nics
     return found
 
 
@@ -141,7 +169,7 @@ def follow(builder: Builder, draft: Draft, inventory: Inventory) -> None:
         kept = {host: nics for host, nics in state.avoid.items() if host in inventory.hosts}
         if not state.over:
             away = {host: nics for host, nics in kept.items() if host not in builder.now.present}
-            kept = {**away, **_avoidable(inventory, builder.now, name)}
+            kept = {**away, **_avoidable(inventory, builder.now, state)}
         gone = name not in inventory.fabric.switches or (state.over and not kept)
         now = replace(state, avoid=kept)
         if gone or now != state:
@@ -151,30 +179,24 @@ def follow(builder: Builder, draft: Draft, inventory: Inventory) -> None:
 
 def _objections(inventory: Inventory, snapshot: Snapshot, goal: MaintenanceGoal) -> Iterator[Fault]:
     """Why the switch cannot be spared, all reasons."""
-    name, fabric = goal.switch, inventory.fabric
-    for other in sorted(snapshot.unused().keys() - {name}):
-        yield fault(PATH, name, f"no other switch out of use: {other} is (odysseyctl switch maintenance {other} off)")
-    ports = {host.name: {item.at.switch for item in host.attachments} for host in inventory.bare.values()}
-    ports = {f"host {host}": switches for host, switches in ports.items()}
-    ports |= {f"border {border.name}": {port.switch for port in border.ports} for border in fabric.borders.values()}
-    stations = {station: switches for station, switches in ports.items() if switches}
-    replacing = {other for switches in stations.values() if name in switches for other in switches} - {name}
-    for other in sorted(replacing - snapshot.switches):
+    name, unused = goal.switch, sorted(snapshot.unused())
+    if unused and len(unused) + 1 == len(inventory.fabric.switches):
+        yield fault(PATH, name, f"a switch that stays in use (odysseyctl switch maintenance {unused[0]} off)")
+    replacing = {other for switches in stations(snapshot).values() if name in switches for other in switches}
+    for other in sorted(replacing - {name, *unused} - snapshot.switches):
         yield fault(PATH, name, f"{other} connected to the controller: it takes over what hangs on {name}")
     if goal.force:
         return
     if name not in snapshot.switches:
-        yield fault(PATH, name, f"a switch that is connected: else nobody sees what still uses it ({_ANYWAY})")
-    if alone := sorted(station for station, switches in stations.items() if switches == {name}):
-        yield fault(PATH, name, f"another switch for what hangs on this one alone: {listed(alone)} ({_ANYWAY})")
-    if pair := cut_off(fabric, stations, name, snapshot.unused().keys()):
-        yield fault(PATH, name, f"another way between {pair[0]} and {pair[1]} ({_ANYWAY})")
-    yield from _absent(inventory, snapshot, name)
+        yield fault(PATH, name, f"a switch that is connected: else nobody sees what still uses it ({ANYWAY})")
+    for expected in (*needed(snapshot, {name}), *untold(snapshot, {name})):
+        yield fault(PATH, name, f"{expected} ({ANYWAY})")
 
 
-def _absent(inventory: Inventory, snapshot: Snapshot, name: str) -> Iterator[Fault]:
-    """Hosts with nodes that cannot be told to leave the switch."""
+def untold(snapshot: Snapshot, switches: Set[str]) -> Iterator[str]:
+    """What is expected of hosts with nodes that cannot be told to leave these switches."""
+    assert snapshot.inventory is not None
     with_nodes = {node.host for node in snapshot.nodes.values()}
-    hosts = {host.name for host in inventory.hosts.values() if host.ports_on(name)}
+    hosts = {host.name for host in snapshot.inventory.hosts.values() if any(map(host.ports_on, switches))}
     if away := sorted(hosts & with_nodes - snapshot.present):
-        yield fault(PATH, name, f"the agents of {listed(away)} to be connected: they make nodes leave it ({_ANYWAY})")
+        yield f"the agents of {listed(away)} to be connected: they make nodes leave it"

@@ -37,6 +37,7 @@ def knowing(daemon: FakeDaemon) -> FakeDaemon:
         "volume.list": {"volumes": [{"host": "h1", "volume": "odyssey-db"}]},
         "image.list": {"images": [{"references": ["shop-app:1"]}]},
         "session.list": {"sessions": [{"id": "5c0ffee1", "subject": "user/alice"}]},
+        "site.list": {"sites": [{"name": "north"}]}, "rack.list": {"racks": [{"name": "north/r1"}]},
         "role.list": {"services": [{"service": "addNode"}]},
         "secret.list": {"secrets": [{"secret": "shop/db-password"}]},
     }  # fmt: skip

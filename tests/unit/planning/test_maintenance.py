@@ -136,13 +136,13 @@ def test_what_hangs_on_a_switch_alone_keeps_it_in_use() -> None:
     assert isinstance(leave, TransactionStep) and "h3" not in leave.participants, "it has no other NIC"
 
 
-def test_only_one_switch_is_out_of_use_at_a_time() -> None:
+def test_the_last_switch_stays_in_use_also_by_force() -> None:
     document = inventory()
     document["fabric"]["borders"] = {}
     world = World(snapshot({"inventory": document}))
     world.reach(ON)
     told = reasons(world.state, MaintenanceGoal("sw1", on=True, force=True))
-    assert "no other switch out of use: sw2 is" in told
+    assert "a switch that stays in use (odysseyctl switch maintenance sw2 off)" in told
 
 
 def test_the_switch_that_takes_over_must_be_connected() -> None:
