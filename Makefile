@@ -2,7 +2,7 @@
 # Everything a newcomer may type. The targets install what they need (Debian 12, as root); a second run is instant.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-tests setup-deb lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state bench-install bench-web pictures vendor lab-up lab-down bare-up bare-down deb release lock clean
+.PHONY: help setup setup-tests setup-deb lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state bench-install bench-web pictures vendor lab-up lab-down bare-up bare-down deb host-image release lock clean
 PY := .venv/bin/python
 PYTEST := $(PY) -m pytest --dist loadgroup --no-loadscope-reorder --numprocesses
 # Tests start thousands of short processes, which would compile everything each time.
@@ -17,7 +17,7 @@ setup: ## install the lab's Debian packages (when missing) and the locked Python
 	@.ci/setup
 
 setup-tests: setup ## install what only tests need, too (.ci/packages)
-	@.ci/install tests deb bare
+	@.ci/install tests deb bare host-image hypervisor
 
 lint: setup ## style, types and the import rule
 	$(PY) -m ruff check .
@@ -100,9 +100,10 @@ accept: setup-tests ## long scenarios that show from outside what is promised; O
 accept-list: setup ## the scenarios that `make accept` runs
 	@$(PY) -m tests.accept --list
 
-lab-up: setup ## three Docker hosts, two switches, all daemons; STORE=postgresql or mongodb: three orchestrators on that database
+lab-up: setup ## three Docker hosts, two switches, all daemons; STORE=postgresql or mongodb: three orchestrators on that database; HYPERVISOR=1: h3 runs machines
+	@$(if $(HYPERVISOR),.ci/install deb host-image hypervisor)
 	@$(if $(filter postgresql,$(STORE)),.ci/install postgresql)
-	@$(PY) -m lab up $(if $(STORE),--store $(STORE))
+	@$(PY) -m lab up $(if $(STORE),--store $(STORE)) $(if $(HYPERVISOR),--hypervisor)
 
 lab-down: setup ## stop the lab and forget its cluster; WIPE=1 removes images and logs too
 	@$(PY) -m lab down $(if $(WIPE),--wipe)
@@ -120,6 +121,10 @@ setup-deb:
 
 deb: setup-deb ## Debian packages in dist/, with all that they need to install without a network
 	@$(PY) -m release deb
+
+host-image: setup-deb ## the disk from which machines boot, in dist/; SSH_KEY=FILE.pub lets root sign in
+	@.ci/install host-image
+	@$(PY) -m release host-image $(if $(SSH_KEY),--ssh-key $(SSH_KEY))
 
 release: setup-deb ## the next version: its chapter of CHANGELOG.md, a commit, a tag and the packages; VERSION=X.Y.Z
 	@$(PY) -m release make $(if $(VERSION),--version $(VERSION))

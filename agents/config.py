@@ -10,6 +10,7 @@ from typing import Annotated
 from agents.docker.containers import Policy
 from agents.docker.engine import DockerLimits
 from agents.exchange import ExchangeLimits
+from agents.libvirt.settings import Libvirt
 from agents.participant import AgentLimits
 from rdmp.enrolment import default_folder
 from rdmp.settings import Address, MemberSettings, Rule
@@ -44,3 +45,4 @@ class Config(MemberSettings):
     workload: Policy = field(default_factory=Policy)
     exchange: ExchangeLimits = field(default_factory=ExchangeLimits)
     metrics: Metrics = field(default_factory=Metrics)
+    libvirt: Libvirt = field(default_factory=Libvirt)

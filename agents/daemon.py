@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import resource
 
@@ -15,6 +16,9 @@ from agents.docker.images import Images
 from agents.driver import NodeError
 from agents.exchange import Exchange
 from agents.facts import cable_ends
+from agents.libvirt import checkup as libvirt_checkup
+from agents.libvirt.hypervisor import Hypervisor
+from agents.libvirt.participant import WithMachines
 from agents.metrics.figures import figures
 from agents.metrics.source import load_source
 from agents.network import NetworkError, host_addresses, host_nics
@@ -24,6 +28,7 @@ from agents.vault import Vault
 from rdmp import daemon
 from rdmp.certificates import tell_ready
 from rdmp.checkup import Finding
+from rdmp.enrolment import enrolment_ports
 
 _log = logging.getLogger("odyssey-agent")
 
@@ -40,6 +45,7 @@ async def _examine(config: Config) -> list[Finding]:
         findings, _ = await checkup.look(engine)
     finally:
         engine.close()
+    findings += await libvirt_checkup.look(config.libvirt)
     try:
         nics, addresses = cable_ends(await host_nics()), await host_addresses()
     except NetworkError:
@@ -51,6 +57,14 @@ async def _examine(config: Config) -> list[Finding]:
     if any(nic.up for nic in spare.values()):
         return [*findings, Finding("ok", "NICs", text)]
     return [*findings, Finding("fault", "NICs", text, "bring up those that lead to the switches (docs/install.md)")]
+
+
+def _hypervisor(config: Config, member: daemon.Member) -> Hypervisor | None:
+    if config.libvirt.bridge is None:
+        return None
+    enrolment = config.enrolment or enrolment_ports(config.orchestrators)
+    addresses = {"orchestrators": list(map(str, config.orchestrators)), "enrolment": list(map(str, enrolment))}
+    return Hypervisor(config.libvirt, member.identity.cluster, addresses, member.call)
 
 
 async def run(config: Config) -> None:
@@ -71,16 +85,21 @@ async def run(config: Config) -> None:
         participant = AgentParticipant(
             driver, owner.host, member.publish, vault, config.limits, images, driver.copies(exchange), sources
         )
+        hypervisor = _hypervisor(config, member)
+        whole = WithMachines(participant, owner.host, hypervisor)
 
         async def keep() -> None:
             await participant.restored.wait()
             tell_ready(_log, f"agent of {member.identity} is ready; Docker at {config.docker}", member.files)
-            await participant.background()
+            async with asyncio.TaskGroup() as group:
+                group.create_task(participant.background(), name="nodes")
+                if hypervisor is not None:
+                    group.create_task(hypervisor.run(), name="machines")
 
         await driver.open()
         exchange.open(config.listen)
         try:
-            await member.serve(participant, keep(), lambda: figures(participant.sampler))
+            await member.serve(whole, keep(), lambda: figures(participant.sampler))
         finally:
             await exchange.close()
             await driver.close()

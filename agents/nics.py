@@ -30,7 +30,7 @@ FRAME_PAUSE = 0.05  # seconds between two frames of one NIC: the rest of a flood
 RECEIVE_BUFFER = 128 * 1024  # bytes for each NIC; the longest frame has to fit
 NOTICE_SIZE = 64 * 1024  # bytes of one read of the kernel's notices
 READ_LIMIT = 256  # reads of one socket in a row: a flood must not hold up the rest
-_RTMGRP_LINK = 1  # linux/rtnetlink.h
+RTMGRP_LINK = 1  # linux/rtnetlink.h
 _SOL_PACKET, _PACKET_ADD_MEMBERSHIP, _PACKET_MR_MULTICAST, _PACKET_OUTGOING = 263, 1, 0, 4  # linux/if_packet.h
 
 _log = logging.getLogger(__name__)
@@ -195,7 +195,7 @@ class NicWatch:
         notices = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
         try:
             notices.setblocking(False)
-            notices.bind((0, _RTMGRP_LINK))
+            notices.bind((0, RTMGRP_LINK))
             asyncio.get_running_loop().add_reader(notices, self._notice, notices)
             before: tuple[dict[str, tuple[int, bool, int]], frozenset[str]] | None = None
             while True:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from lab import databases, nameserver
+from lab.hypervisor import Hypervisor
 from lab.settings import (
     DEFAULT_PREFIX,
     ENROL_PORT,
@@ -230,8 +231,9 @@ def _is_free(port: int) -> bool:
 
 def agent_config(settings: Settings, host: str) -> Mapping[str, Table]:
     """Configuration of a host's agent; read by `agents.config`."""
-    directory = agent_directory(settings, host)
+    directory, libvirt = agent_directory(settings, host), Hypervisor(settings, host)
     return {
+        **({"libvirt": libvirt.table} if libvirt.wanted else {}),
         "agent": {
             "orchestrators": [f"tls:{server}" for server in settings.servers()],
             "docker": f"unix://{settings.docker_socket(host)}",

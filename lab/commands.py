@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -30,17 +31,19 @@ def lab() -> None:
 
 @lab.command()
 @click.option("--store", type=click.Choice(STORES), help="Default: sqlite. A database gets three orchestrators.")
+@click.option("--hypervisor", is_flag=True, help="Let h3 run virtual machines too.")
 @output_option
 @click.pass_obj
-def up(app: App, store: str | None) -> None:
+def up(app: App, store: str | None, hypervisor: bool) -> None:
     """Bring the lab up; what runs already stays as it is."""
     started = time.monotonic()
     with _lab(store) as found:
         found.up(app.out.note)
+        image = {"image": str(found.hypervisor_up(progress=app.out.note))} if hypervisor else {}
         directory = found.settings.directory
     took = time.monotonic() - started
     if app.out.json:
-        app.out.data({"directory": str(directory), "up": True, "seconds": round(took, 1)})
+        app.out.data({"directory": str(directory), "up": True, "seconds": round(took, 1), **image})
     else:
         app.out.line(f"the lab is up in {directory} ({seconds(took)})")
 
@@ -101,6 +104,17 @@ def failover(app: App) -> None:
         app.out.data({"primary": primary})
     else:
         app.out.line(f"{primary} is the primary; `odysseyctl lab up` brings the old one back as a replica")
+
+
+@lab.command(context_settings={"ignore_unknown_options": True})
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def virsh(arguments: tuple[str, ...]) -> None:
+    """Run virsh with ARGUMENTS against the lab's hypervisor."""
+    with _lab() as found:
+        commands = [one.command(*arguments) for one in found.hypervisors.values() if one.wanted]
+    if not commands:
+        raise Failure("the lab has no hypervisor", Exit.FAILED, advice="make lab-up HYPERVISOR=1")
+    os.execvp(commands[0][0], commands[0])
 
 
 @contextmanager

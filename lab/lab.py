@@ -16,9 +16,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
 
-from lab import bootstrap, claim, databases, netns, processes, topology
+from lab import bootstrap, claim, databases, hypervisor, netns, processes, topology
 from lab.daemons import ROOT, Daemons, script
 from lab.engines import Dockerd
+from lab.hypervisor import Hypervisor
 from lab.images import SOURCES, Images
 from lab.settings import MANAGEMENT_ADDRESS, SEVERAL, Settings
 from lab.shell import LabError, Progress, run, tail, unmount_below, wait_until
@@ -68,6 +69,7 @@ class Lab:
         self.settings = settings or Settings.from_environment()
         self.engines: Mapping[str, Dockerd] = {host: Dockerd(self.settings, host) for host in self.settings.hosts}
         self.switches: Mapping[str, Switch] = {name: Switch(self.settings, name) for name in self.settings.switches}
+        self.hypervisors = {host: Hypervisor(self.settings, host) for host in self.settings.hosts}
         self.daemons = Daemons(self.settings)
         self.database = databases.of_lab(self.settings)
 
@@ -104,6 +106,25 @@ class Lab:
         with claim.locked(self.settings):
             self._infrastructure(progress, with_controller=False)
 
+    def hypervisor_up(self, host: str = hypervisor.HOST, progress: Progress = silent) -> Path:
+        """Let a host of the running lab run machines, until the lab goes down; returns the image for pools."""
+        image, one = hypervisor.host_image(self.settings, ROOT, progress), self.hypervisors[host]
+        agent = f"agent-{host}"
+        with claim.locked(self.settings):
+            one.up()
+            before = bootstrap.config_file(self.settings, agent).read_bytes()
+            bootstrap.prepare(self.settings)
+            if bootstrap.config_file(self.settings, agent).read_bytes() != before:
+                self.daemons.stop(agent)
+            self.daemons.start(agent)
+            self.daemons.wait_connected()
+        progress(f"{host} is a hypervisor; the image for pools is {image}")
+        return image
+
+    def virsh(self, *arguments: str, host: str = hypervisor.HOST) -> str:
+        """Run virsh against the libvirtd of a hypervisor, and return what it prints. Raises LabError."""
+        return self.hypervisors[host].virsh(*arguments)
+
     def images(self, sources: Path = SOURCES, progress: Progress = silent) -> Mapping[str, str]:
         """Build the example's images unless they are in the cache, and load them where they are missing.
 
@@ -136,6 +157,7 @@ class Lab:
         """Look at every part."""
         parts = [self._engine_status(engine) for engine in self.engines.values()]
         parts += [self._switch_status(switch) for switch in self.switches.values()]
+        parts += [_libvirt_status(one) for one in self.hypervisors.values() if one.wanted]
         if self.database is not None:
             parts += [_database_status(self.database, member) for member in self.database.members]
         parts += [self._daemon_status(name) for name in self.daemons.names]
@@ -223,6 +245,7 @@ class Lab:
         for engine in self.engines.values():
             engine.start()
         self._wires()
+        _together(Hypervisor.up, [one for one in self.hypervisors.values() if one.wanted])
         certificates = bootstrap.pki_directory if with_controller else lambda *_: None
         _together(lambda switch: switch.up(certificates(self.settings, switch.name)), self.switches.values())
         progress(f"switches {', '.join(self.switches)} are up")
@@ -300,6 +323,7 @@ class Lab:
         if self.database is not None:
             self.database.down()
         progress("daemons are down")
+        _together(Hypervisor.down, [one for one in self.hypervisors.values() if one.wanted])
         _together(_engine_down, self.engines.values())
         progress(f"Docker engines on {', '.join(self.engines)} are down")
         processes.stop([target for switch in self.switches.values() for target in switch.pids()])
@@ -344,6 +368,11 @@ class Lab:
 def _database_status(servers: databases.Servers, member: int) -> Part:
     pid, log = servers.pid(member), servers.log(member)
     return Part(log.stem, pid is not None, f"log {log}" if pid is None else f"pid {pid}, port {servers.ports[member]}")
+
+
+def _libvirt_status(one: Hypervisor) -> Part:
+    pid = one.pid()
+    return Part(f"libvirt-{one.host}", pid is not None, "no libvirtd" if pid is None else f"pid {pid}, {one.uri}")
 
 
 def _engine_down(engine: Dockerd) -> None:

@@ -119,6 +119,10 @@ class Member:
         """Publish an event, once ``serve`` was called."""
         self._runner.publish(topic, data)
 
+    async def call(self, method: str, params: Mapping[str, Any], timeout: float) -> Mapping[str, Any]:
+        """Call the leading orchestrator, once ``serve`` was called; raises RpcError."""
+        return await self._runner.call(method, params, timeout)
+
     async def serve(
         self, participant: Participant, work: Coroutine[Any, Any, None], metrics: Ask | None = None
     ) -> None:

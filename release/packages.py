@@ -41,13 +41,15 @@ class Package:
     purges: Sequence[str]
     keeps: Sequence[str]
     recommends: Sequence[str] = ()
+    suggests: Sequence[str] = ()
 
     def control(self, version: str, architecture: str, kibibytes: int) -> str:
         """Its control file (deb-control(5))."""
         fields = {
             "Package": self.name, "Source": "odyssey", "Version": version, "Architecture": architecture,
             "Maintainer": MAINTAINER, "Installed-Size": kibibytes, "Depends": ", ".join(self.depends),
-            "Recommends": ", ".join(self.recommends), "Section": "net", "Priority": "optional",
+            "Recommends": ", ".join(self.recommends), "Suggests": ", ".join(self.suggests),
+            "Section": "net", "Priority": "optional",
             "Description": f"{self.summary}\n {self.description}",
         }  # fmt: skip
         return "".join(f"{name}: {value}\n" for name, value in fields.items() if value)
@@ -73,20 +75,11 @@ def packages(version: str) -> list[Package]:
 def build(sources: Sources, out: Path, cache: Path, progress: Progress) -> str:
     """Make the folder `out` anew, and return the version in it. Raises LabError, OSError."""
     version = sources.build_version()
-    architecture = run(["dpkg", "--print-architecture"]).strip()
     cache.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=cache) as temporary:
         work, made = Path(temporary), packages(version)
         (work / "out").mkdir()
-        for package in made:
-            root = work / package.name
-            _lay_out(package, sources, root)
-            if package.name == "odyssey":
-                environment.lay_out(sources, version, root, cache, progress)
-                _lay_out_shared(sources, root)
-            file = work / "out" / f"{package.name}_{version}_{architecture}.deb"
-            _pack(package, version, architecture, root, file)
-            progress(f"{file.name} ({file.stat().st_size // 1000:,} kB)")
+        pack(made, version, sources, work, work / "out", cache, progress)
         progress(f"debian/: the {_add_debians(made, work)} packages of Debian that a bare machine may lack")
         _write(work / "out/install", (DEBIAN / "install").read_text(encoding="utf-8"), 0o755)
         _write(work / "out/Packages", run(["env", "-C", str(work / "out"), "dpkg-scanpackages", "."]))
@@ -94,6 +87,22 @@ def build(sources: Sources, out: Path, cache: Path, progress: Progress) -> str:
             shutil.rmtree(out)
         shutil.move(work / "out", out)
     return version
+
+
+def pack(
+    made: Sequence[Package], version: str, sources: Sources, work: Path, out: Path, cache: Path, progress: Progress
+) -> None:
+    """Write these packages into the folder `out`; they are laid out in `work`. Raises LabError, OSError."""
+    architecture = run(["dpkg", "--print-architecture"]).strip()
+    for package in made:
+        root = work / package.name
+        _lay_out(package, sources, root)
+        if package.name == "odyssey":
+            environment.lay_out(sources, version, root, cache, progress)
+            _lay_out_shared(sources, root)
+        file = out / f"{package.name}_{version}_{architecture}.deb"
+        _pack(package, version, architecture, root, file)
+        progress(f"{file.name} ({file.stat().st_size // 1000:,} kB)")
 
 
 def _lay_out(package: Package, sources: Sources, root: Path) -> None:
