@@ -30,9 +30,10 @@ CACHED = 4
 """Images that the cache keeps."""
 STEP_TIMEOUT = 600.0
 """Seconds for one step over the whole file system: 10 on an idle machine."""
+# Under software emulation the kernel would distrust its quickest clock, and ask a device for the time at each call.
 _GRUB = """\
 set root=(hd0,msdos1)
-linux /vmlinuz root=/dev/vda1 rw console=ttyS0,115200 quiet systemd.show_status=error panic=10
+linux /vmlinuz root=/dev/vda1 rw console=ttyS0,115200 quiet systemd.show_status=error panic=10 tsc=reliable
 initrd /initrd.img
 boot
 """
