@@ -59,7 +59,8 @@ class End:
             return {**found, "kind": "border", "border": self.group}
         node = {"kind": "node", "node": self.binding.node, "network": self.group, "host": self.binding.host}
         service = {"service": str(self.address)} if self.service is not None else {}
-        return {**found, **node, "phase": self.binding.phase.value, **service}
+        machine = {"machine": self.binding.machine} if self.binding.machine else {}
+        return {**found, **node, **machine, "phase": self.binding.phase.value, **service}
 
 
 def both_ends(intent: Intent, source: str, target: str) -> tuple[End, End]:

@@ -77,7 +77,8 @@ def _row(hop: Hop) -> tuple[str, str, str]:
 def _link(hop: Hop) -> str:
     place = f"by {hop['link']} on {hop['host']} {hop['nic']}" if "link" in hop else f"on {hop['host']}"
     towards = f", to {hop['towards']}" if "towards" in hop else ""
-    return f"{place}, {hop['mac']}{towards}{_vlan(hop)}"
+    machine = f"in machine {hop['machine']}, " if "machine" in hop else ""
+    return f"{machine}{place}, {hop['mac']}{towards}{_vlan(hop)}"
 
 
 def _port(hop: Hop) -> str:

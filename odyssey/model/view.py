@@ -6,10 +6,12 @@ What there is comes from the state, and how it is from those who were asked: so 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from odyssey.model.hosts import HostUse
+from odyssey.model.places import RACK, SITE, known_places, rack_of, site_of
 from odyssey.model.platform import Network
 from odyssey.model.sentences import Confined
 from odyssey.model.sight import Json, Sight, part
@@ -19,14 +21,52 @@ from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NodeState
 OTHERS = "others"
 """In the view of one platform, all networks of other platforms that use it."""
 _STATES = {ADMITTED: "serves", STANDBY: "standby", DRAINING: "drains"}
+_NO_INVENTORY: Json = {"hosts": {}, "fabric": {"switches": {}}}
 _UNSEEN: Json = {"name": None, "up": None, "speed": 0, "wrongCable": None, "rxRate": None, "txRate": None}
+
+
+@dataclass(frozen=True)
+class Surroundings:
+    """In which site, rack and hypervisor things stand, as the view and ``fabric.show`` tell it."""
+
+    state: Snapshot
+
+    def host(self, name: str) -> Json:
+        """Its `site` and `rack`, as far as they are named."""
+        return _where(self._declared()["hosts"].get(name, {}).get("labels", {}))
+
+    def switch(self, name: str) -> Json:
+        """The same of a switch."""
+        return _where(self._declared()["fabric"]["switches"].get(name, {}).get("labels", {}))
+
+    def places(self) -> dict[str, Json]:
+        """What was said of each site and rack itself; a rack does not repeat that of its site."""
+        names = known_places(self.state.inventory) if self.state.inventory else ()
+        said = {name: self.state.places.get(name, HostUse()) for name in names}
+        uses = {name: HostUse(one.use, one.reason, by=one.by) for name, one in said.items()}
+        return {name: {"use": use.use, "reason": use.text} for name, use in uses.items()}
+
+    def machines(self) -> dict[str, Json]:
+        """The virtual machines, with those that are being made."""
+        return {
+            name: {"within": one.within, "pool": one.pool, "booting": name not in self.state.machines}
+            for name, one in {**self.state.booting, **self.state.machines}.items()
+            if one.within in self._declared()["hosts"]
+        }
+
+    def _declared(self) -> Json:
+        return self.state.inventory.document if self.state.inventory else _NO_INVENTORY
+
+
+def _where(labels: Mapping[str, str]) -> Json:
+    return {kind: place for kind, place in ((SITE, site_of(labels)), (RACK, rack_of(labels))) if place is not None}
 
 
 @dataclass(frozen=True)
 class Picture:
     """`sight` may be some seconds older than `state`; `traffic` is the controller's answer to ``traffic``, or empty.
 
-    With a `platform` it holds nothing but what belongs to that, and the hosts of its nodes.
+    With a `platform` it holds nothing but what belongs to that, and the hosts of its nodes; not where those stand.
     """
 
     state: Snapshot
@@ -67,18 +107,21 @@ class Picture:
         }  # fmt: skip
 
     def _fabric(self, used: set[str]) -> Json:
-        inventory = self.state.inventory.document if self.state.inventory else {"hosts": {}, "fabric": {"switches": {}}}
+        inventory = self.state.inventory.document if self.state.inventory else _NO_INVENTORY
         controller = bool(part(self.sight.fabric, "switches"))
         if self.platform is not None:
-            hosts = {name: self._host(name) for name in inventory["hosts"] if name in used}
+            hosts = {name: self._host(name) for name in (*inventory["hosts"], *self.state.machines) if name in used}
             return {"controller": controller, "switches": {}, "hosts": hosts, "borders": {}}
         ports: dict[str, list[Json]] = {name: [] for name in inventory["fabric"]["switches"]}
         for at, attached in _cables(inventory):
             ports[at["switch"]].append({"port": at["port"], "attached": attached})
         borders = inventory["fabric"].get("borders", {})
+        around = Surroundings(self.state)
+        switches = {name: {**self._switch(name, its), **around.switch(name)} for name, its in ports.items()}
+        hosts = {name: {**self._host(name), **around.host(name)} for name in inventory["hosts"]}
+        hosts |= {name: {**self._host(name), **machine} for name, machine in around.machines().items()}
         return {
-            "controller": controller, "switches": {name: self._switch(name, its) for name, its in ports.items()},
-            "hosts": {name: self._host(name) for name in inventory["hosts"]},
+            "controller": controller, "switches": switches, "hosts": hosts, "places": around.places(),
             "borders": {name: {"prefix": border["prefix"]} for name, border in borders.items()},
         }  # fmt: skip
 

@@ -14,7 +14,7 @@ from playwright.async_api import Browser, expect
 from tests.imports import ROOT
 from tests.page import drawing
 from tests.page.browser import Tab, chromium
-from tests.page.large import SIZES
+from tests.page.large import SIZES, SMALL_SITES
 from tests.page.packages import LIT, VENDORED
 from tests.page.stage import drawn, staged
 from web.routes import STATIC
@@ -65,6 +65,20 @@ async def test_a_large_fabric_at_400_pixels_and_by_keys(browser: Browser, tmp_pa
         assert tab.errors == []
 
 
+async def test_sites_racks_and_machines_hold_what_stands_in_them(browser: Browser, tmp_path: Path) -> None:
+    async with staged(tmp_path, SMALL_SITES.view(1)) as stage:
+        tab = await Tab.open(browser, stage.link, width=400)
+        rack = tab.page.get_by_role("group", name="site north").get_by_role("group", name="rack r2")
+        await expect(rack.locator(".switch b, .station > a")).to_have_text(["leaf3", "leaf4", "h3", "web-1", "web-2"])
+        await expect(tab.page.locator("a.cell")).to_have_count(SMALL_SITES.nodes)
+        assert (await tab.sideways(), await tab.overlaps()) == ([], [])
+        await rack.locator(".machine a.cell").first.click()
+        await tab.shows("#chosen", "Hypervisor")
+        await tab.page.locator("#chosen").get_by_role("link", name="north/r2").click()
+        await tab.shows("#chosen", "leaf3, leaf4")
+        assert tab.errors == []
+
+
 async def test_no_text_becomes_markup_and_no_address_breaks_it(browser: Browser, tmp_path: Path) -> None:
     evil = "<img src=x onerror=alert(1)>`<b>`"
     event = {"index": 1, "time": "2026-12-26T12:00:00Z", "topic": "a.b", "text": evil, "tx": evil}
@@ -72,7 +86,7 @@ async def test_no_text_becomes_markup_and_no_address_breaks_it(browser: Browser,
     async with staged(tmp_path, view) as stage:
         tab = await Tab.open(browser, stage.link)
         await tab.shows("#happened", evil)
-        for kind in ("node", "host", "switch", "network", "border", "constructor", ""):
+        for kind in ("node", "host", "switch", "network", "border", "site", "rack", "constructor", ""):
             await tab.go(f"now?pick={kind}/constructor")
             await tab.shows("#chosen", "constructor")
         empty = {"controller": False, "switches": {}, "hosts": {}, "borders": {}}

@@ -12,6 +12,7 @@ from typing import Any
 
 import schemas
 from odyssey.model.alarms import alarms_of
+from odyssey.model.machines import Machine, Shape
 from odyssey.model.sight import Json, Sight
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.view import Picture
@@ -23,30 +24,56 @@ SPEED = 10_000_000  # kbit/s
 
 @dataclass(frozen=True)
 class Cluster:
-    """Pairs of leaves below spines, with hosts on both leaves of a pair. If `troubled`, a few things are wrong."""
+    """Pairs of leaves below spines, with hosts on both leaves of a pair. If `troubled`, a few things are wrong.
+
+    `sites` share all that evenly, with a rack for each pair. Each fifth host has so many `machines`, with its nodes.
+    """
 
     spines: int = 4
     leaves: int = 36
     hosts: int = 120
     nodes: int = 500
     troubled: bool = True
+    sites: tuple[str, ...] = ()
+    machines: int = 0
+
+    def _labels(self, number: int, of: int, *, racked: bool) -> Json:
+        """Of one of so many spines or leaves, from 0."""
+        if not self.sites:
+            return {}
+        site, place = divmod(number, of // len(self.sites))
+        return {"labels": {"site": self.sites[site], **({"rack": f"r{place // 2 + 1}"} if racked else {})}}
+
+    def _machines(self) -> dict[str, Json]:
+        hosts = [f"h{number}" for number in range(3, self.hosts + 1, 5) for _ in range(self.machines)]
+        shape = Shape("/images/host.qcow2", 4, 4096, 20)
+        made = (Machine(f"web-{number}", "web", host, shape) for number, host in enumerate(hosts, 1))
+        return {f"machine/{one.name}": one.document() for one in made}
 
     def _inventory(self) -> Json:
         spines = [f"spine{number}" for number in range(1, self.spines + 1)]
         leaves = [f"leaf{number}" for number in range(1, self.leaves + 1)]
+        labels = {name: self._labels(at, self.spines, racked=False) for at, name in enumerate(spines)}
+        labels |= {name: self._labels(at, self.leaves, racked=True) for at, name in enumerate(leaves)}
+        site = {name: its.get("labels", {}).get("site") for name, its in labels.items()}
         links = [
             {"a": {"switch": leaf, "port": 101 + up}, "b": {"switch": spine, "port": 1 + down}}
-            for down, leaf in enumerate(leaves) for up, spine in enumerate(spines)
+            for down, leaf in enumerate(leaves) for up, spine in enumerate(spines) if site[leaf] == site[spine]
         ]  # fmt: skip
+        links += [
+            {"a": {"switch": near, "port": 302}, "b": {"switch": far, "port": 301}}
+            for near, far in zip(spines, spines[self.spines // len(self.sites) :] if self.sites else (), strict=False)
+        ]
         switches = {
-            name: {"datapathId": f"{number:016x}", "profile": "openvswitch", "maxEntries": 10_000}
+            name: {"datapathId": f"{number:016x}", "profile": "openvswitch", "maxEntries": 10_000, **labels[name]}
             for number, name in enumerate((*spines, *leaves), 1)
         }
         hosts = {}
         for number in range(self.hosts):
             pair = number * (self.leaves // 2) // self.hosts * 2
             cables = [{"nic": f"eth{nic}", "switch": leaves[pair + nic], "port": 1 + number % 48} for nic in (0, 1)]
-            hosts[f"h{number + 1}"] = {"capacity": {"cpus": 64, "memoryMiB": 65536, "nodes": 99}, "attachments": cables}
+            capacity = {"cpus": 64, "memoryMiB": 65536, "nodes": 99}
+            hosts[f"h{number + 1}"] = {"capacity": capacity, "attachments": cables, **labels[leaves[pair]]}
         border = {
             "ports": [{"switch": leaf, "port": 201} for leaf in leaves[:2]], "prefix": "203.0.113.0/24",
             "gateway": "203.0.113.1", "peer": {"address": "203.0.113.2", "mac": "02:cc:00:00:00:01"},
@@ -63,6 +90,7 @@ class Cluster:
         weights = [{"app": 5, "lb": 1}.get(tier, 2) for _, tier in keys]
         owners = [*keys, *chance.choices(keys, weights, k=self.nodes - len(keys))]
         networks: dict[str, dict[str, Json]] = {}
+        machines = self._machines().values()
         for number, (platform, tier) in enumerate(keys, 1):
             count = owners.count((platform, tier))
             phases = ["admitted", *chance.choices(("admitted", "standby", "draining"), (30, 2, 1), k=count - 1)]
@@ -73,9 +101,12 @@ class Cluster:
             }  # fmt: skip
             yield f"network/{platform}/{tier}", {"id": number, "count": phases.count("admitted")}
             for ordinal, phase in enumerate(phases, 1):
+                host = f"h{chance.randrange(self.hosts) + 1}"
+                inside = [one["machine"] for one in machines if one["within"] == host]
+                place = {"host": inside[ordinal % len(inside)], "within": host} if inside else {"host": host}
                 yield f"node/{platform}-{tier}-{ordinal}", {
                     "node": f"{platform}-{tier}-{ordinal}", "platform": platform, "network": tier, "ordinal": ordinal,
-                    "host": f"h{chance.randrange(self.hosts) + 1}", "phase": phase, "tx": "t", "imageId": None,
+                    **place, "phase": phase, "tx": "t", "imageId": None,
                     "address": f"10.{number}.{ordinal // 250}.{2 + ordinal % 250}", "image": f"{platform}-{tier}:1",
                     "mac": f"02:00:00:{number:02x}:{ordinal >> 8:02x}:{ordinal & 255:02x}",
                 }  # fmt: skip
@@ -84,11 +115,11 @@ class Cluster:
     @cached_property
     def documents(self) -> dict[str, Json]:
         """The folded state."""
-        return {"inventory": self._inventory(), **dict(self._platforms())}
+        return {"inventory": self._inventory(), **self._machines(), **dict(self._platforms())}
 
     @cached_property
     def state(self) -> Snapshot:
-        hosts = frozenset(self.documents["inventory"]["hosts"])
+        hosts = frozenset((*self.documents["inventory"]["hosts"], *(key.partition("/")[2] for key in self._machines())))
         return Snapshot(present=hosts).folded(self.documents)
 
     @cached_property
@@ -149,3 +180,5 @@ class Cluster:
 
 SIZES = {20: Cluster(0, 2, 3, 20), 500: Cluster(), 2000: Cluster(nodes=2000)}
 """By their nodes."""
+SMALL_SITES = Cluster(2, 8, 6, 22, troubled=False, sites=("north", "south"), machines=2)
+LARGE_SITES = Cluster(4, 36, 120, 4000, sites=("north", "south"), machines=2)

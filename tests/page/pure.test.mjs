@@ -44,13 +44,27 @@ test('no two tiers share a place, whatever depends on what', () => {
   }
 });
 
+const to = (...names) => ({ports: names.map(name => ({attached: {kind: 'host', name}}))});
+const members = ({cards}) => cards.map(card => [...card.switches, ...card.stations.map(one => one.name)].join(' '));
+
 test('switches that share a host are one card, and those without one are spines', () => {
-  const to = (...names) => ({ports: names.map(name => ({attached: {kind: 'host', name}}))});
   const switches = {l10: to('c'), l1: to('a'), l2: to('a', 'b'), l3: to('b'), s1: to()};
-  const cards = fabric({nodes: [], fabric: {switches, hosts: {a: {}, b: {}, c: {}}, borders: {}}});
-  assert.deepEqual(cards.spines.map(card => card.switches), [['s1']]);
-  assert.deepEqual(cards.racks.map(card => [card.switches, card.stations.map(one => one.name)]),
-    [[['l1', 'l2', 'l3'], ['a', 'b']], [['l10'], ['c']]]);
+  const {sites: [site]} = fabric({nodes: [], fabric: {switches, hosts: {a: {}, b: {}, c: {}}, borders: {}}});
+  assert.deepEqual(site.spines.map(members), [['s1']]);
+  assert.deepEqual(site.racks.map(members), [['l1 l2 l3 a b'], ['l10 c']]);
+});
+
+test('all stands where its labels say, wherever its cables lead, and a machine within its hypervisor', () => {
+  const r1 = {site: 'n', rack: 'n/r1'}, r2 = {site: 'n', rack: 'n/r2'};
+  const switches = {core: to(), l1: {...to('a', 'b'), ...r1}, l2: {...to('a', 'c'), site: 'n'}};
+  const hosts = {a: r1, b: r2, c: {rack: '/r1'}, m: {within: 'a'}};
+  const {sites, stations, lined} = fabric({nodes: [{node: 'x', host: 'm'}], fabric: {switches, hosts, borders: {}}});
+  assert.deepEqual(sites.map(({name, spines, racks}) => [name, ...[...spines, ...racks].map(one => one.rack)]),
+    [['', undefined, '/r1'], ['n', undefined, 'n/r1', 'n/r2']]);
+  assert.deepEqual(sites.flatMap(one => [...one.spines, ...one.racks]).flatMap(members),
+    ['core', 'c', 'l2', 'l1 a', 'b']);
+  assert.deepEqual(stations.get('host/a').machines.map(one => [one.name, one.nodes.length]), [['m', 1]]);
+  assert.equal(lined, false);
 });
 
 test('a whole name or address is found first, and a fault leads to what is drawn', () => {

@@ -5,14 +5,15 @@ import {html, nothing, svg} from './vendor/lit-html.js';
 import {link} from './address.js';
 import {cableState, share} from './fabric.js';
 import {answered, facts, leading, named, planning, prose, soft, table, when} from './parts.js';
-import {STATES, clock, lasted, parted, plural, rate, serving} from './words.js';
+import {STATES, clock, lasted, natural, parted, plural, rate, serving} from './words.js';
 
 const VERDICTS = {keep: 'It stays', leave: 'It leaves once others serve', gone: 'It is gone'};
 const CONNECTED = {true: 'is connected', false: 'is not connected', null: 'is away'};
 const GAP_SECONDS = 15;
 
 export function details(state, act, cards) {
-  const [kind, name] = parted(state.at.pick), kinds = {node, network, host: station, border: station, switch: aSwitch};
+  const [kind, name] = parted(state.at.pick);
+  const kinds = {node, network, host: station, border: station, switch: aSwitch, site: place, rack: place};
   const told = Object.hasOwn(kinds, kind) && kinds[kind](state, act, name, cards);
   return html`
     <section id="chosen" aria-labelledby="the-chosen">
@@ -30,6 +31,25 @@ function ways({at, me}, name, {network: key, path, more}) {
       ${leading(link(at, 'events', {words: name}), 'Events')} ${more}</p>`;
 }
 
+const links = (at, picks) =>
+  picks.length && picks.map((pick, place) => html`${place ? ', ' : ''}${named(at, pick)}`);
+
+/** Facts of where a host or a switch stands; a machine stands where its hypervisor does. */
+function around({at, view}, one = {}) {
+  const {site, rack} = one.within ? view.fabric.hosts[one.within] : one;
+  const to = (kind, name) => name && named(at, `${kind}/${name}`);
+  return {Hypervisor: to('host', one.within), Rack: to('rack', rack), Site: to('site', site)};
+}
+
+function place(state, act, name) {
+  const {at, view: {fabric: {places = {}, switches, hosts}}} = state, [label] = parted(at.pick);
+  const here = (kind, all) =>
+    links(at, Object.keys(all).filter(one => all[one][label] === name).sort(natural).map(one => `${kind}/${one}`));
+  return Object.hasOwn(places, name) && html`
+    ${facts({Use: places[name].reason, Switches: here('switch', switches), Hosts: here('host', hosts)})}
+    ${ways(state, name, {})}`;
+}
+
 function node(state, act, name) {
   const {at, view, answers} = state, one = view.nodes.find(each => each.node === name);
   const verdict = answered(answers.explain, told => html`<p>${VERDICTS[told.verdict]}: ${prose(told.reason)}.</p>`);
@@ -38,8 +58,8 @@ function node(state, act, name) {
   return html`
     ${facts({
       State: html`<i class="cell ${one.state}"></i> ${prose(one.reason || STATES[one.state])}`,
-      Network: named(at, `network/${one.network}`), Host: named(at, `host/${one.host}`), Address: one.address,
-      Image: one.image,
+      Network: named(at, `network/${one.network}`), Host: named(at, `host/${one.host}`),
+      ...around(state, view.fabric.hosts[one.host]), Address: one.address, Image: one.image,
     })}
     ${when(one.state !== 'prepared', () => verdict)}
     ${ways(state, name, {network: one.network, path: true, more: planning(state, `Remove ${name} …`, remove)})}`;
@@ -108,8 +128,11 @@ const stands = port => html`<i class="cable ${cableState(port)}">${port.wrongCab
 function station(state, act, name, {stations}) {
   const {at} = state, one = stations.get(at.pick);
   if (!one) return null;
-  const nodes = one.nodes.map((each, place) => html`${place ? ', ' : ''}${named(at, `node/${each.node}`)}`);
-  const host = {Agent: CONNECTED[one.connected], Use: one.reason, Nodes: nodes.length ? nodes : 'none'};
+  const host = {
+    Agent: one.booting ? 'has not joined yet' : CONNECTED[one.connected], Use: one.reason, Pool: one.pool,
+    ...around(state, one), Machines: links(at, one.machines.map(each => each.pick)),
+    Nodes: links(at, one.nodes.map(each => `node/${each.node}`)) || (one.machines.length ? 'none of its own' : 'none'),
+  };
   return html`
     ${facts(one.kind === 'border' ? {Prefix: one.prefix} : host)}
     ${table('Its cables', ['Cable', 'State', 'At the switch'], one.cables.map(port => [
@@ -124,6 +147,7 @@ function aSwitch(state, act, name) {
     ${facts({
       Controller: CONNECTED[one.connected], Profile: one.profile, Use: one.maintenance && 'in maintenance',
       Entries: one.entries != null && `${one.entries}${one.capacity ? ` of ${one.capacity}` : ''}`,
+      ...around(state, one),
     })}
     ${table('Its ports', ['Port', 'To', 'State', 'Load'], one.ports.map(port => [
       html`<span title=${port.name ?? nothing}>${port.port}</span>`,

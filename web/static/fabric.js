@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: AGPL-3.0-or-later
 // The fabric: spines in a row, below them a card for all hosts on the same switches. A node is a cell.
+// Sites and racks are frames around that, and a virtual machine is a row within its hypervisor.
 
 import {html, nothing, svg} from './vendor/lit-html.js';
 import {repeat} from './vendor/directives/repeat.js';
 import {choosing} from './address.js';
-import {LINED_SWITCHES, NAMED_HOSTS} from './layout.js';
+import {NAMED_HOSTS, pickOfPlace} from './layout.js';
 import {banner, classes, marked, soft, when} from './parts.js';
 import {STATES, parted, plural, rate, sum} from './words.js';
 
@@ -16,16 +17,17 @@ export const cableState = port => (port.wrongCable ? 'wrong' : CABLES[port.up]);
 export const share = port => (port.speed ? Math.max(port.rxRate, port.txRate) / (port.speed * 1000) : 0);
 
 /** How all things of one picture are drawn. `way` are the picks along a path: then all else is dimmed. */
-function manner({at, view, focus}, cards, marks, way) {
-  const {switches, hosts} = view.fabric, [kind, chosen] = parted(at.pick), base = choosing(at, '-').slice(0, -1);
-  const picks = cards.flatMap(card => [
-    ...card.switches.map(name => `switch/${name}`), ...card.stations.map(one => one.pick),
-  ]);
+function manner({at, view, focus}, {sites, stations, lined}, marks, way) {
+  const {switches, hosts, places = {}} = view.fabric, [kind, chosen] = parted(at.pick);
+  const cards = sites.flatMap(site => [...site.spines, ...site.racks]).flatMap(one => one.cards);
+  const base = choosing(at, '-').slice(0, -1), picks = [
+    ...cards.flatMap(card => card.switches.map(name => `switch/${name}`)), ...stations.keys(),
+    ...Object.keys(places).map(pickOfPlace),
+  ];
   const exists = pick => picks.includes(pick) || view.nodes.some(one => pick === `node/${one.node}`);
   const stop = [focus.fabric, at.pick].find(pick => pick && exists(pick)) ?? picks[0];
   return {
-    marks, switches, way,
-    named: Object.keys(hosts).length <= NAMED_HOSTS, lined: Object.keys(switches).length <= LINED_SWITCHES,
+    marks, switches, places, way, lined, named: Object.values(hosts).filter(one => !one.within).length <= NAMED_HOSTS,
     dim: node => (way ? !way.includes(`node/${node.node}`) : kind === 'network' && node.network !== chosen),
     /** Each thing is a link that chooses it, and one of them the picture's stop for Tab. */
     thing: (pick, kinds, title, content) => html`<a class=${kinds} href=${base + pick} data-key=${pick} title=${title}
@@ -34,37 +36,59 @@ function manner({at, view, focus}, cards, marks, way) {
   };
 }
 
-export function fabric(state, {spines, racks}, marks, way) {
-  const {view} = state, {switches, hosts, controller} = view.fabric, cards = [...spines, ...racks];
-  const drawn = manner(state, cards, marks, way), {named, lined} = drawn, stale = !controller && !view.platform;
-  const counts = {switch: Object.keys(switches).length, host: Object.keys(hosts).length, node: view.nodes.length};
-  const sizes = Object.keys(counts).slice(view.platform ? 1 : 0).map(what => plural(counts[what], what)).join(', ');
+export function fabric(state, laid, marks, way) {
+  const {view} = state, {switches, hosts, controller} = view.fabric, {sites} = laid;
+  const drawn = manner(state, laid, marks, way), {named, lined} = drawn, stale = !controller && !view.platform;
+  const machine = Object.values(hosts).filter(one => one.within).length, counts = {
+    ...(!view.platform && {switch: Object.keys(switches).length}), host: Object.keys(hosts).length - machine,
+    ...(machine && {machine}), node: view.nodes.length,
+  };
+  const sizes = Object.entries(counts).map(([what, count]) => plural(count, what)).join(', ');
   const letters = names => Math.min(NAME_LETTERS, Math.max(0, ...names.map(name => name.length)));
-  const stations = cards.flatMap(one => one.stations).map(one => one.name);
+  const stations = [...laid.stations.values()].map(one => (one.within ? `  ${one.name}` : one.name)); // it is indented
   const none = html`There is no inventory yet: <code>odysseyctl inventory apply FILE</code>.`;
-  const row = these => repeat(these, one => one.key, one => card(drawn, one));
   return html`
     <section id="fabric" aria-labelledby="the-fabric">
       <h2 id="the-fabric">${view.platform ? `Hosts of ${view.platform}` : 'Fabric'}
         <small>${sizes}${named ? '' : '; names: point at a cell, or press /'}</small></h2>
-      ${when(stale && cards.length && view.faults, () => banner('No controller tells how switches and cables are.'))}
-      ${!cards.length ? soft(view.platform ? 'No node runs.' : none) : html`
+      ${when(stale && sites.length && view.faults, () => banner('No controller tells how switches and cables are.'))}
+      ${!sites.length ? soft(view.platform ? 'No node runs.' : none) : html`
         <div class=${classes({fabric: true, named, lined, stale})} data-roving="fabric"
           .style=${`--name:${letters(stations)};--switch:${letters(Object.keys(switches))}`}>
-          <div class="spines">${row(spines)}</div><div class="racks">${row(racks)}</div>
+          ${repeat(sites, one => one.name, one => site(drawn, one))}
         </div>
-        ${legend(!named && !view.platform, !lined)}`}
+        ${legend(!named && !view.platform, !lined, counts.machine)}`}
     </section>`;
 }
 
-const legend = (cables, bars) => html`
+const legend = (cables, bars, machines) => html`
   <p class="legend">${Object.entries(STATES).map(([state, words]) => html`
     <span><i class="cell ${state}"></i>${words.replace(/^(is|has) /, '')}</span>`)}
+    ${when(machines, () => html`<span><i class="machine"></i>virtual machine</span>`)}
     ${when(cables, () => html`
       <span><span aria-hidden="true"><i class="cable up"></i><i class="cable down"></i></span>cables: up, down</span>`)}
     ${when(bars, () => html`
       <span><i class="bars"><i .style=${'--load:60%'}></i><i class="down"></i></i>links: load, down</span>`)}
   </p>`;
+
+/** A frame with the name of a site or a rack, and with its use unless that is open. */
+function framed(drawn, place, content) {
+  if (!place) return content;
+  const pick = pickOfPlace(place), [kind] = parted(pick), {use, reason} = drawn.places[place];
+  const mark = drawn.marks.get(pick), title = `${kind} ${place.split('/').at(-1)}`;
+  return html`
+    <div class="place ${kind} ${mark ?? ''} ${classes({unused: use !== 'open'})}" role="group" aria-label=${title}>
+      <p>${drawn.thing(pick, '', title, marked(mark, title))}
+        ${when(use !== 'open', () => html`<span class="soft" title=${reason}>${reason}</span>`)}</p>
+      ${content}
+    </div>`;
+}
+
+function site(drawn, {name, spines, racks}) {
+  const rack = one => framed(drawn, one.rack, repeat(one.cards, each => each.key, each => card(drawn, each)));
+  const row = these => repeat(these, one => one.key, rack);
+  return framed(drawn, name, html`<div class="spines">${row(spines)}</div><div class="racks">${row(racks)}</div>`);
+}
 
 const card = (drawn, {switches, stations}) => html`
   <div class="card">
@@ -114,9 +138,9 @@ function aSwitch(drawn, name, {connected, maintenance, ports}) {
     ${when(!drawn.lined, () => html`<i class="bars">${trunks.map(bar)}</i>`)}`);
 }
 
-function station(drawn, {pick, kind, name, cables, nodes, prefix, connected, use}) {
+function station(drawn, {pick, kind, name, cables, nodes, machines, within, booting, prefix, connected, use}) {
   const border = drawn.named ? `border, ${prefix}` : 'border';
-  const word = kind === 'border' ? border : !connected ? 'agent away' : use !== 'open' && use;
+  const word = kind === 'border' ? border : booting ? 'boots' : !connected ? 'agent away' : use !== 'open' && use;
   const cable = port => {
     const place = `${port.switch}:${port.port}`, stands = cableState(port);
     return html`<i class="cable ${stands}" title="${place} is ${stands}">${
@@ -126,8 +150,10 @@ function station(drawn, {pick, kind, name, cables, nodes, prefix, connected, use
     `node/${node.node}`, `cell ${node.state} ${drawn.dim(node) ? 'dim' : ''}`, `${node.node} ${STATES[node.state]}`,
     drawn.named ? node.node : '');
   return html`
-    <div class="station">${drawn.thing(pick, '', name, marked(drawn.marks.get(pick), name))}
-      <span class="cables">${cables.map(cable)}</span>
+    <div class="station ${classes({machine: within, booting})}">
+      ${drawn.thing(pick, '', within ? `${name}, a machine in ${within}` : name, marked(drawn.marks.get(pick), name))}
+      <span class="cables">${within ? soft(drawn.named && `machine in ${within}`) : cables.map(cable)}</span>
       <span class="cells">${repeat(nodes, node => node.node, cell)}${soft(word)}</span>
-    </div>`;
+    </div>
+    ${repeat(machines, one => one.pick, one => station(drawn, one))}`;
 }

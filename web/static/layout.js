@@ -4,7 +4,7 @@
 import {natural, parted, sum} from './words.js';
 
 export const NAMED_HOSTS = 12;
-export const LINED_SWITCHES = 4;
+const LINED_SWITCHES = 4;
 
 export function grouped(items, keyOf) {
   const groups = new Map();
@@ -59,12 +59,8 @@ export function tiers(view) {
 /** What is chosen for a box; null for what the view has nothing of. */
 export const pickOf = box => (!box.side ? `network/${box.name}` : box.name.startsWith('border/') ? box.name : null);
 
-/**
- * Cards: switches that share a host or a border, with those below them. Cards without a host are `spines`.
- * A few switches are one card, so that their links can be drawn.
- */
-export function fabric(view) {
-  const {switches, hosts, borders} = view.fabric, names = Object.keys(switches).sort(natural);
+/** Hosts, machines and borders by their picks, each with its cables, its nodes and the machines within it. */
+function stationsOf({nodes, fabric: {switches, hosts, borders}}, names) {
   const stations = new Map([
     ...Object.keys(hosts).sort(natural).map(name => [`host/${name}`, {kind: 'host', name, ...hosts[name]}]),
     ...Object.keys(borders).sort(natural).map(name => [`border/${name}`, {kind: 'border', name, ...borders[name]}]),
@@ -74,22 +70,53 @@ export function fabric(view) {
       stations.get(`${port.attached.kind}/${port.attached.name}`)?.cables.push({...port, switch: name});
     }
   }
-  const joined = new Map(names.map(name => [name, names.length <= LINED_SWITCHES ? names[0] : name]));
-  const root = name => (joined.get(name) === name || !joined.has(name) ? name : root(joined.get(name)));
-  for (const {cables} of stations.values()) {
-    for (const one of cables) joined.set(root(one.switch), root(cables[0].switch));
-  }
-  const nodes = grouped(view.nodes, node => `host/${node.host}`);
+  const on = grouped(nodes, node => `host/${node.host}`);
+  const inside = grouped([...stations.values()].filter(one => one.within), one => `host/${one.within}`);
   for (const station of stations.values()) {
-    station.nodes = (nodes.get(station.pick) ?? []).sort((a, b) => natural(a.node, b.node));
+    station.nodes = (on.get(station.pick) ?? []).sort((a, b) => natural(a.node, b.node));
+    station.machines = inside.get(station.pick) ?? [];
+    for (const label of station.kind === 'border' ? ['site', 'rack'] : []) { // it stands where all its switches do
+      const places = new Set(station.cables.map(port => switches[port.switch][label]));
+      if (places.size === 1) [station[label]] = places;
+    }
   }
-  const below = grouped(stations.values(), station => root(station.cables[0]?.switch)), above = grouped(names, root);
-  const cards = [...new Set([...above.keys(), ...below.keys()])].map(key => ({
+  return stations;
+}
+
+/** Cards: switches that share a host or a border, with those below them; if `lined`, all switches are one card. */
+function cardsOf(names, stations, lined) {
+  const joined = new Map(names.map(name => [name, lined ? names[0] : name]));
+  const root = name => (joined.get(name) === name || !joined.has(name) ? name : root(joined.get(name)));
+  const homes = station => station.cables.map(port => port.switch).filter(name => joined.has(name));
+  for (const its of stations.map(homes)) for (const name of its) joined.set(root(name), root(its[0]));
+  const below = grouped(stations, station => root(homes(station)[0])), above = grouped(names, root);
+  return [...new Set([...above.keys(), ...below.keys()])].map(key => ({
     key: above.get(key)?.[0] ?? '', switches: above.get(key) ?? [], stations: below.get(key) ?? [],
   }));
-  const hasHost = card => card.stations.some(station => station.kind === 'host');
-  return {spines: cards.filter(card => !hasHost(card)), racks: cards.filter(hasHost), stations};
 }
+
+/**
+ * `sites`, of which the one without a name has what stands in none. Each has `spines`, which have no host, and `racks`:
+ * the `cards` of one `rack`, or one card outside of racks. The links of a few switches in one place are `lined`.
+ */
+export function fabric(view) {
+  const {switches} = view.fabric, names = Object.keys(switches).sort(natural), stations = stationsOf(view, names);
+  const placeOf = one => one.rack ?? one.site ?? '', above = grouped(names, name => placeOf(switches[name]));
+  const below = grouped([...stations.values()].filter(one => !one.within), placeOf);
+  const lined = names.length <= LINED_SWITCHES && above.size <= 1;
+  const all = [...new Set([...above.keys(), ...below.keys()])].sort(natural).flatMap(place => {
+    const cards = cardsOf(above.get(place) ?? [], below.get(place) ?? [], lined), [site] = parted(place);
+    if (place !== site) return [{key: place, site, rack: place, cards}];
+    return cards.map(card => ({key: card.key, site, cards: [card]}));
+  });
+  const hasHost = ({cards}) => cards.some(card => card.stations.some(station => station.kind === 'host'));
+  const sites = [...grouped(all, one => one.site)]
+    .map(([name, its]) => ({name, spines: its.filter(one => !hasHost(one)), racks: its.filter(hasHost)}));
+  return {sites, stations, lined};
+}
+
+/** What is chosen for a site, or for a rack, which is SITE/RACK. */
+export const pickOfPlace = place => `${place.includes('/') ? 'rack' : 'site'}/${place}`;
 
 /** What to choose to see the subject of a fault; null if the picture has nothing of it. */
 export function pickOfFault(subject) {
@@ -99,7 +126,7 @@ export function pickOfFault(subject) {
     scaling: 'network',
   };
   if (shown[kind] && name) return `${shown[kind]}/${owner}`;
-  return ['node', 'network', 'host', 'switch', 'border'].includes(kind) ? subject : null;
+  return ['node', 'network', 'host', 'switch', 'border', 'site', 'rack'].includes(kind) ? subject : null;
 }
 
 /**
@@ -127,7 +154,8 @@ export function found(view, text) {
   const all = [
     ...view.networks.map(one => ['network', one.network, [one.subnet, one.service].filter(Boolean).join(' ')]),
     ...Object.keys(switches).map(name => ['switch', name, '']),
-    ...Object.keys(hosts).map(name => ['host', name, '']),
+    ...Object.entries(hosts).map(([name, one]) => ['host', name, one.within ? `in ${one.within}` : '']),
+    ...Object.keys(view.fabric.places ?? {}).map(place => [...parted(pickOfPlace(place)), '']),
     ...Object.entries(borders).map(([name, one]) => ['border', name, one.prefix]),
     ...view.nodes.map(one => ['node', one.node, `${one.address} on ${one.host} ${one.state}`]),
   ].filter(parts => words.every(word => parts.join(' ').toLowerCase().includes(word)));

@@ -92,7 +92,8 @@ const vlan = hop => hop.vlan && `VLAN ${hop.vlan}`;
 
 const atEnd = hop => html`
   <li class="end"><b>${hop.node ?? hop.border}</b> <p>${hop.what}</p>
-    ${listed([hop.host, hop.nic].join(' ').trim(), hop.address, vlan(hop))}</li>`;
+    ${listed(hop.machine && `in machine ${hop.machine}`, [hop.host, hop.nic].join(' ').trim(), hop.address, vlan(hop))}
+  </li>`;
 
 const port = hop => listed(`${hop.direction} port ${hop.port}`, hop.name, !hop.up && 'down', vlan(hop));
 

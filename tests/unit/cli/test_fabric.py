@@ -27,8 +27,11 @@ from tests.unit.controller import samples
 Json = dict[str, Any]
 
 
-def path_answer(source: str, target: str, port: int, down: frozenset[SwitchPort] = frozenset()) -> Json:
-    compilation = samples.compiled(samples.shop())
+def path_answer(
+    source: str, target: str, port: int, down: frozenset[SwitchPort] = frozenset(),
+    documents: Mapping[str, Json] | None = None,
+) -> Json:  # fmt: skip
+    compilation = samples.compiled(documents or samples.shop())
     view = View(compilation, {name: Look(tables) for name, tables in compilation.tables.items()}, {}, down)
     return explain(view, *both_ends(compilation.intent, source, target), L4Port("tcp", port))[0]
 
@@ -73,6 +76,14 @@ def test_a_closed_path_says_where_why_and_what_to_declare_and_exits_1(ctl: Ctl, 
     declare = '"lb": {"dependsOn": {"db": {"ports": [{"protocol": "tcp", "port": 5432}]}}}'
     assert f"declare in platform shop: {declare}" in result.stdout
     assert "Back" not in result.stdout
+
+
+def test_a_path_names_the_machine_of_a_node(ctl: Ctl, daemon: FakeDaemon) -> None:
+    documents = samples.shop()
+    documents["binding/shop-app-2"]["machine"] = "web-1"
+    daemon.answers["fabric.path"] = path_answer("shop-lb-1", "shop-app-2", 8080, documents=documents)
+    told = ctl("path", "shop-lb-1", "shop-app-2").stdout
+    assert told.count("in machine") == told.count("in machine web-1, by fab0 on h2 eth0") == 2
 
 
 def test_the_json_of_a_path_is_complete(ctl: Ctl, daemon: FakeDaemon) -> None:

@@ -10,12 +10,13 @@ from typing import Any
 import pytest
 
 from odyssey.model.alarms import alarms_of_platform
+from odyssey.model.places import PlaceUse
 from odyssey.model.sentences import WITHHELD, Confined, contains, is_news, told
 from odyssey.model.sight import Sight
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.view import Picture
 from rdmp.events import Event
-from tests.page.large import Cluster
+from tests.page.large import SMALL_SITES, Cluster
 
 CLUSTER = Cluster(2, 4, 6, 110)
 PORTS = {"ports": [{"protocol": "tcp", "port": 80}]}
@@ -62,6 +63,30 @@ def test_one_platform_sees_what_others_send_it_and_not_who_they_are() -> None:
     picture = Picture(using_the_shop(), CLUSTER.sight, traffic, "shop").to_json()
     assert {"from": "others", "to": "shop/db", "bits": 8, "packets": 1} in picture["tiers"]
     assert "blog" not in json.dumps(picture) and "leaf" not in json.dumps(picture)
+
+
+def test_hosts_and_switches_tell_where_they_stand_and_machines_in_whom() -> None:
+    coming = {"machine/web-3": {**SMALL_SITES.documents["machine/web-1"], "machine": "web-3"}}
+    fabric = Picture(SMALL_SITES.state.expecting(coming), SMALL_SITES.sight).to_json()["fabric"]
+    hosts, switches = fabric["hosts"], fabric["switches"]
+    assert list(fabric["places"]) == ["north", "north/r1", "north/r2", "south", "south/r1", "south/r2"]
+    assert (hosts["h3"]["rack"], switches["leaf5"]["rack"]) == ("north/r2", "south/r1")
+    assert switches["spine2"]["site"] == "south" and "rack" not in switches["spine2"]
+    machines = {name: (one["within"], one["booting"]) for name, one in hosts.items() if "within" in one}
+    assert machines == {"web-1": ("h3", False), "web-2": ("h3", False), "web-3": ("h3", True)}
+
+
+def test_a_drained_site_says_so_itself_and_its_machines_say_why() -> None:
+    drain = PlaceUse("draining", "new power", by="operator/alice", place="north").document()
+    fabric = Picture(SMALL_SITES.state.folded({"place/north": drain}), SMALL_SITES.sight).to_json()["fabric"]
+    assert fabric["places"]["north"] == {"use": "draining", "reason": "drained by alice: new power"}
+    assert fabric["places"]["south"]["use"] == "open" and "with site north" in fabric["hosts"]["web-1"]["reason"]
+
+
+def test_one_platform_sees_the_machines_of_its_nodes_and_not_where_they_stand() -> None:
+    picture = Picture(SMALL_SITES.state, SMALL_SITES.sight, platform="shop").to_json()
+    assert {one["host"] for one in picture["nodes"]} == picture["fabric"]["hosts"].keys() >= {"web-1"}
+    assert [word for word in ("north", "h3", "pool") if word in json.dumps(picture)] == []
 
 
 @pytest.mark.parametrize(
