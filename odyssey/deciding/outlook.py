@@ -5,9 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 
 from odyssey.deciding.canary import Answers
 from odyssey.deciding.places import Switching
+from odyssey.model.keeping import kept_site
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 
@@ -73,6 +75,11 @@ class Outlook:
     """Hosts that still keep a node, as their own agents say, or for which a transaction waits."""
     switching: Switching = field(default_factory=Switching)
     """The switches that are gone with their rack or site, and those that are back."""
+
+    @cached_property
+    def sites(self) -> Mapping[str, str | None]:
+        """By platform, the site of its networks that keep together."""
+        return {name: kept_site(self.state, name) for name in self.state.platforms}
 
     def sees(self, node: NodeState) -> NodeSeen:
         """What is known of a node. However well it is, it serves nobody while its host is cut off."""

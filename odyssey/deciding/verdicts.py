@@ -9,6 +9,7 @@ from enum import StrEnum
 from odyssey.deciding.needs import HELD, ailment, ails, held_back, missing
 from odyssey.deciding.outlook import Outlook
 from odyssey.model.hosts import DRAINING
+from odyssey.model.keeping import site_name, site_text
 from odyssey.model.platform import Network
 from odyssey.model.revisions import PAUSED
 from odyssey.model.state import STANDBY, NodeState
@@ -71,6 +72,10 @@ def _leaves(outlook: Outlook, node: NodeState, network: Network | None) -> Verdi
         if network is None or not network.stateful or use.stops:
             return Verdict(Kind.LEAVE, f"host {node.host} is {use.text}")
         return Verdict(Kind.KEEP, f"host {node.host} is {use.text}; it stays, because its volume is there")
+    if network is not None and network.keep and not network.stateful:
+        site, hosts = outlook.sites.get(node.platform), outlook.state.inventory.hosts if outlook.state.inventory else {}
+        if site is not None and node.host in hosts and site_name(hosts[node.host]) != site:
+            return Verdict(Kind.LEAVE, f"{node.key} keeps to {site_text(site)}")
     fits = node.revision == rollout.wanted
     if node.phase == STANDBY and (network is None or not network.stateful):  # else it is in the way of its successor
         fits = fits or node.revision == rollout.safe

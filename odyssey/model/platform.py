@@ -148,6 +148,8 @@ class Network:
     thresholds: tuple[Threshold, ...] = ()
     ratios: Mapping[str, float] = field(default_factory=dict)
     """By the key of a network that it depends on, the nodes of that one which each of its own needs."""
+    keep: str | None = None
+    """``site`` if it stands in one site with the other networks of its platform that say so."""
 
     @property
     def wakes(self) -> bool:
@@ -229,6 +231,7 @@ class Network:
             on_change={"timeout": ON_CHANGE_TIMEOUT, **on_change} if on_change else None,
             resources=resources,
             labels=document.get("placement", {}).get("labels", {}),
+            keep=document.get("placement", {}).get("keep"),
             drain_timeout=float(document.get("drain", {}).get("timeout", DRAIN_TIMEOUT)),
             secrets=document.get("secrets", {}),
             environment=document.get("environment", {}),

@@ -7,14 +7,15 @@ Placing a node looks at each host once: O(hosts); giving an address looks at the
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address
 
 from odyssey.model.faults import fault, network_path
 from odyssey.model.holdings import Holdings, Volume, secret_key
 from odyssey.model.inventory import Host, Resources
 from odyssey.model.ipam import AddressPool
+from odyssey.model.keeping import kept_site, site_name, site_text, together
 from odyssey.model.machines import Machine, Shape
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
@@ -23,6 +24,7 @@ from odyssey.planning.images import Image
 from odyssey.planning.separation import Separation
 from odyssey.planning.steps import PlanRefused
 from odyssey.planning.volumes import mounts, other_owner
+from rdmp.texts import plural
 from schemas import Fault
 
 _Rank = tuple[bool, bool, tuple[int, ...], bool, bool, int, int, float, str]
@@ -68,6 +70,16 @@ class Room:
     def fits(self, network: Network) -> bool:
         """Whether labels and room allow a node here."""
         return self.host.matches(network.labels) and self.lacks(network) is None
+
+    def fill(self, network: Network, most: int) -> int:
+        """Take as many nodes as fit, at most so many, for a trial; returns how many."""
+        need, capacity = network.resources, self.host.capacity
+        free = (capacity.millicpus - self.millicpus, need.millicpus), (capacity.memory - self.memory, need.memory)
+        count = max(0, min(most, self.host.nodes - self.nodes, *(left // each for left, each in free if each)))
+        self.nodes += count
+        self.millicpus += count * need.millicpus
+        self.memory += count * need.memory
+        return count
 
     def _short(self, need: Resources) -> str | None:
         cpus, memory = self.host.capacity.millicpus - self.millicpus, self.host.capacity.memory - self.memory
@@ -141,6 +153,7 @@ class Allocator:
         for host in snapshot.holdings:
             for name, volume in (snapshot.volumes_of(host) or {}).items():
                 self._left.setdefault((host, volume.node), {})[name] = volume
+        self._sites: dict[str, str | None] = {}  # by platform, of its networks that keep together
         self.left_out: Mapping[str, str] = {}
         """What spoke against the other hosts when the last node was placed."""
         for node in (*snapshot.nodes.values(), *snapshot.pending.values()):
@@ -167,6 +180,11 @@ class Allocator:
             crowd = self._spread.crowd(room.host, network)
             full = room.standby[network.key], room.nodes, room.used()  # one host shall not take all standby nodes along
             ranks[name] = (pull, foreign, crowd, (name, node) not in self._left, lacks, *full, name)
+        if network.keep and ranks:
+            site = self._site(network, ranks, home)
+            apart = [name for name in ranks if home is None and site_name(self._rooms[name].host) != site]
+            reasons |= dict.fromkeys(apart, f"{network.key} keeps to {site_text(site)}")
+            ranks = {name: rank for name, rank in ranks.items() if name not in reasons}
         if not ranks:
             raise PlanRefused(_no_host(network, node, reasons))
         best = min(ranks.values())
@@ -182,6 +200,29 @@ class Allocator:
         others = {name: "has to pull the image first" for name, rank in ranks.items() if rank[0] > best[0]}
         self.left_out = reasons | others
         return room.host.name, address
+
+    def _site(self, network: Network, hosts: Iterable[str], home: str | None) -> str:
+        """The site of a network that keeps to one; the first node chooses it among those of `hosts`."""
+        if network.platform not in self._sites:
+            self._sites[network.platform] = kept_site(self._snapshot, network.platform)
+        if (site := self._sites[network.platform]) is None:
+            sites = {site_name(self._rooms[name].host) for name in hosts}
+            site = self._sites[network.platform] = sites.pop() if home is not None else self._choose(network, sites)
+        return site
+
+    def _choose(self, network: Network, sites: set[str]) -> str:
+        """The least used site that has room for all who keep together. Raises PlanRefused with the numbers of each."""
+        state, trials = self._snapshot, {site: list[Room]() for site in sorted(sites)}
+        for name, room in self._rooms.items():
+            if site_name(room.host) in trials and state.reachable(name) and state.closed(name) is None:
+                trials[site_name(room.host)].append(replace(room))
+        networks = sorted(together(state, network.platform), key=lambda one: (not one.labels, -one.resources.memory))
+        lacks = {site: "; ".join(_unplaced(state, networks, there)) for site, there in trials.items()}
+        if fitting := [site for site in trials if not lacks[site]]:
+            return min(fitting, key=lambda site: sum(map(Room.used, trials[site])) / max(1, len(trials[site])))
+        expected = f"one site with room for all of {', '.join(sorted(one.key for one in networks))}; "
+        expected += "; ".join(f"{site_text(site)}: {lack}" for site, lack in lacks.items())
+        raise PlanRefused(fault(network_path(network.name, "placement", "keep"), network.keep, expected))
 
     def _objection(self, room: Room, network: Network, node: str, image: Image, home: str | None) -> str | None:
         name = room.host.name
@@ -230,6 +271,18 @@ class Allocator:
             held = sorted(address for address in self._taken.difference(used) if address in network.subnet)
             self._pools[network.key] = AddressPool(network.subnet, used, held, network.reserved)
         return self._pools[network.key]
+
+
+def _unplaced(state: Snapshot, networks: Iterable[Network], there: list[Room]) -> Iterator[str]:
+    """Fill rooms with all nodes that networks want, and tell of those that are left over."""
+    for network in networks:
+        known = state.networks.get(network.key)
+        wanted = left = (known.count if known is not None else 0) + network.scale.standby
+        for room in there:
+            left -= room.fill(network, left) if room.host.matches(network.labels) else 0
+        if left:
+            size = f"{network.resources.cpus:g} cpus and {network.resources.memory} MiB each"
+            yield f"room for {wanted - left} of {plural(wanted, 'node')} of {network.key} ({size})"
 
 
 def _no_host(network: Network, node: str, reasons: dict[str, str]) -> Fault:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from odyssey.model.inventory import Inventory
+from odyssey.model.keeping import kept_site, site_name, site_text, together
 from odyssey.model.machines import PoolState
 from odyssey.model.maintenance import Maintenance
 from odyssey.model.platform import Network
@@ -240,6 +241,7 @@ _FIELDS: Mapping[str, Callable[[Network], Any]] = {
     "metrics": lambda network: network.metrics,
     "resources": lambda network: (network.cpu_limit or "any", network.resources.memory),
     "placement": lambda network: dict(network.labels),
+    "keep": lambda network: network.keep,
     "drain": lambda network: network.drain_timeout,
     "stopGrace": lambda network: network.stop_grace,
     "volumes": lambda network: sorted((*network.own_paths, *network.shared)),
@@ -311,6 +313,22 @@ def _variables(snapshot: Snapshot, key: str) -> set[str]:
     return set() if network is None else {
         name for name, value in network.environment.items() if not isinstance(value, str)
     }  # fmt: skip
+
+
+def gathered(before: Snapshot, after: Snapshot) -> Iterator[str]:
+    """Nodes that stand outside the site to which their network keeps, where a plan changes platform or volumes."""
+    hosts = after.inventory.hosts if after.inventory is not None else {}
+    for name, platform in after.platforms.items():
+        networks = together(after, name)
+        same = platform is before.platforms.get(name)
+        if same and all(before.homes().get(one.key) == after.homes().get(one.key) for one in networks):
+            continue
+        site = kept_site(after, name)
+        for network in networks if site is not None else ():
+            apart = [one.name for one in after.nodes_of(network.key) if site_name(hosts[one.host]) != site]
+            how = "stay with their volumes (odysseyctl volume move)" if network.stateful else "are replaced afterwards"
+            if apart:
+                yield f"{network.key} keeps to {site_text(site or '')}; its nodes elsewhere {how}: {listed(apart)}"
 
 
 def crowded(snapshot: Snapshot, left_out: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
