@@ -123,7 +123,8 @@ def _unfinished(sight: Sight, place: _Place) -> Alarm | None:
 
 
 def _members(hosts: set[str], switches: set[str]) -> tuple[str, ...]:
-    return (*(f"host/{name}" for name in sorted(hosts)), *(f"switch/{name}" for name in sorted(switches)))
+    devices = (f"{kind}/{name}" for name in sorted(switches) for kind in ("switch", "netconf"))
+    return (*(f"host/{name}" for name in sorted(hosts)), *devices)
 
 
 def _since(sight: Sight, place: _Place) -> float | None:
