@@ -50,6 +50,7 @@ class ControllerParticipant(Participant):
         """Set once the committed intent is known: before, no switch may be compared with it."""
         self._ledger = Ledger()
         self._near: dict[str, Compilation] = {}  # what the newest admission leads to, until its vote has left
+        self._compiling = asyncio.Lock()
         self._tenure = tenure
         self._allow_absent = allow_absent
         self._wait_seconds = wait_seconds
@@ -71,6 +72,7 @@ class ControllerParticipant(Participant):
             raise Refused(reason, {"faults": [fault.to_json() for fault in faults]})
         one = OpenTransaction.of(tx.id, tx.seq, tx.operation)
         try:
+            await self._turn()
             before = self._ledger
             after, outcome = before.prepared(one)
             if outcome.intent.inventory is None:
@@ -87,6 +89,11 @@ class ControllerParticipant(Participant):
         if not one.dark and one.stages.keys() == {"admit"}:  # no node has to start, so the decision is near
             self._near = {tx.id: outcome}
         return Effect(detail={"entries": self._counts()})
+
+    async def _turn(self) -> None:
+        """Wait to compile.  Of many that come at once one does in each turn of the event loop: it stays alive."""
+        async with self._compiling:
+            await asyncio.sleep(0)
 
     def voted(self, tx_id: str) -> None:
         if (outcome := self._near.pop(tx_id, None)) is not None:
@@ -113,6 +120,7 @@ class ControllerParticipant(Participant):
         return {name: len(tables.entries) for name, tables in self._ledger.compilation.tables.items()}
 
     async def commit(self, tx: Transaction, stage: str) -> Effect:
+        await self._turn()
         one = self._ledger.open.get(tx.id) or OpenTransaction.of(tx.id, tx.seq, tx.operation)
         after = self._ledger.with_stage(one, stage)
         after.compilation  # noqa: B018  # an intent that cannot be compiled must not become ours

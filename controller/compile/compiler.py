@@ -7,7 +7,7 @@ never something computed when a transaction was prepared.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
@@ -15,6 +15,7 @@ from typing import Any
 from controller.entries import texts
 from controller.entries.batches import Delivery
 from controller.entries.flows import EntryKey, FlowEntry, Kind, TableSet, crc_owner, make_cookie
+from controller.entries.parts import apart
 from controller.intent.documents import parse_intent
 from controller.intent.fabric import Document, Intent, IntentRefused, Inventory, Refusal, SwitchPort
 from controller.profiles import PROFILES, SwitchProfile
@@ -149,26 +150,33 @@ def with_changes(
     return result
 
 
-def capacity_refusals(now: Compilation, alternatives: Iterable[Compilation]) -> list[Refusal]:
+def capacity_refusals(now: Compilation, alternatives: Iterable[Compilation], share: float = 1.0) -> list[Refusal]:
     """Refuse what does not fit: ``now`` and every alternative together, old and new versions of an entry counted once.
 
     An alternative is the intent after one open transaction; any of them may or may not come true. The last one is what
-    is asked for: only platforms that it changes are named, for whoever asks may not know of others.
+    is asked for: only platforms that it changes are named, for whoever asks may not know of others.  Of each switch
+    a ``share`` may be used.
     """
     all_of_them = [now, *alternatives]
-    changed = _changed_platforms(now.intent, all_of_them[-1].intent) if len(all_of_them) > 1 else None
     refusals = []
     for switch in sorted({switch for one in all_of_them for switch in one.tables}):
         found = [one for one in all_of_them if switch in one.tables]
-        keys: set[EntryKey] = set()
-        for one in found:
-            keys |= one.tables[switch].entries.keys()
-        capacity = found[-1].capacity(switch)
-        if len(keys) > capacity:
-            needs = f"{len(keys)} entries are needed, at most {capacity} fit (maxEntries)"
+        needed, capacity = _needed([one.tables[switch] for one in found]), found[-1].capacity(switch)
+        if needed > share * capacity:
+            changed = _changed_platforms(now.intent, all_of_them[-1].intent) if len(all_of_them) > 1 else None
+            needs = f"{needed} entries are needed, at most {capacity} fit (maxEntries)"
             reason = f"{needs}; used by: {', '.join(_shares(switch, found, changed))}"
             refusals.append(Refusal(f"switch {switch}", reason))
     return refusals
+
+
+def _needed(tables: Sequence[TableSet]) -> int:
+    """Count the keys of all of them together."""
+    more: set[EntryKey] = set()
+    for other in tables[1:]:
+        gone, come = apart(tables[0].entries, other.entries)
+        more |= come.keys() - gone.keys()
+    return len(tables[0].entries) + len(more)
 
 
 def device_faults(compilation: Compilation, speeds: Mapping[str, Mapping[int, int]]) -> list[Refusal]:
@@ -270,8 +278,9 @@ def preview(old: Compilation, new: Compilation) -> dict[str, Any]:
     for switch in sorted(old.tables.keys() | new.tables.keys()):
         before = old.tables.get(switch, TableSet())
         after = new.tables.get(switch, TableSet())
-        gone = [entry for key, entry in before.entries.items() if not _same(entry, after.entries.get(key))]
-        come = [entry for key, entry in after.entries.items() if not _same(entry, before.entries.get(key))]
+        was, will = apart(before.entries, after.entries)
+        gone = [entry for key, entry in was.items() if not _same(entry, will.get(key))]
+        come = [entry for key, entry in will.items() if not _same(entry, was.get(key))]
         lines = [("-", entry, old) for entry in gone] + [("+", entry, new) for entry in come]
         lines.sort(key=lambda line: (line[1].table, -line[1].priority, line[1].match, line[0] == "+"))
         report[switch] = {

@@ -6,7 +6,8 @@ The switches hold the *effective* intent: what is committed and, in phase dark, 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+import itertools
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
@@ -19,6 +20,10 @@ Json = Mapping[str, Any]
 #: Documents and what they compile to.
 Compiled = tuple[Mapping[str, Document], Compilation]
 REVISION_KEY = "revision"  # state document with the highest committed sequence number
+#: Other open transactions of which a prepare compiles each.
+JUDGED_SINGLY = 2
+#: The share of its entries up to which a switch has room to spare.
+ROOMY = 0.75
 
 
 @dataclass(frozen=True)
@@ -135,16 +140,32 @@ class Ledger:
             raise IntentRefused(refusals)
         known = self._known()
         after = replace(self, open={**self.without(new.id).open, new.id: new}, compiled=known)
-        outcomes = [
-            (documents, _found(known, documents) or compile_documents(documents))
-            for one in after.open.values()
-            for documents in one.outcomes(after.effective)
-        ]
-        if refusals := capacity_refusals(after.compilation, [compilation for _, compilation in outcomes]):
-            raise IntentRefused(refusals)
+        own = _compiled(known, new.outcomes(after.effective))
+        others = after._others_together(new.id, own)
+        if others is None:
+            each = (one.outcomes(after.effective) for one in after.open.values() if one is not new)
+            others = _compiled(known, itertools.chain.from_iterable(each))
+            if refusals := capacity_refusals(after.compilation, [compilation for _, compilation in (*others, *own)]):
+                raise IntentRefused(refusals)
+        outcomes = [*others, *own]
         # Of what was compiled before only the intent as it was, for the case that this is given up.
         before = [one for one in known if one[0] == self.effective][:1]
         return replace(after, compiled=((after.effective, after.compilation), *before, *outcomes)), outcomes[-1][1]
+
+    def _others_together(self, tx_id: str, own: Sequence[Compiled]) -> list[Compiled] | None:
+        """Return what many other open transactions come to as one; None if each has to be judged by itself.
+
+        After the loss of a rack dozens are open, and each prepare would compile them all.  As one they may need other
+        entries than each alone, so that counts only while there is room to spare.
+        """
+        others = [one for one in self.open.values() if one.id != tx_id]
+        if len(others) <= JUDGED_SINGLY or (together := _together(others)) is None:
+            return None
+        try:
+            found = _compiled(self.compiled, together.outcomes(self.effective))
+        except IntentRefused:
+            return None
+        return None if capacity_refusals(self.compilation, [one for _, one in (*found, *own)], ROOMY) else found
 
     def _known(self) -> tuple[Compiled, ...]:
         """Return what is compiled already; nothing is compiled for this."""
@@ -181,6 +202,26 @@ class Ledger:
             document = self.committed.get(key)
             state[key] = None if document is None else {"seq": document.seq, "document": document.value}
         return state
+
+
+def _together(transactions: Sequence[OpenTransaction]) -> OpenTransaction | None:
+    """Return one that makes all their first stages, then all second ones; None unless each has its own nodes only."""
+    changes: dict[str, Json | None] = {}
+    stages: dict[str, dict[str, Json | None]] = {}
+    taken: set[str] = set()
+    for one in transactions:
+        keys = set(one.changes).union(*one.stages.values())
+        if keys & taken or not all(key.startswith(("binding/", "service/")) for key in keys):
+            return None
+        taken |= keys
+        changes |= one.changes
+        for number, staged in enumerate(one.stages.values()):
+            stages.setdefault(str(number), {}).update(staged)
+    return OpenTransaction("", 0, {}, changes, stages)
+
+
+def _compiled(known: Sequence[Compiled], intents: Iterable[Mapping[str, Document]]) -> list[Compiled]:
+    return [(documents, _found(known, documents) or compile_documents(documents)) for documents in intents]
 
 
 def _found(compiled: Iterable[Compiled], documents: Mapping[str, Document]) -> Compilation | None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Literal, TypeVar
 
 from controller.entries.flows import FlowEntry, GroupEntry, MeterEntry, TableSet
+from controller.entries.parts import apart
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,24 +47,16 @@ def difference(old: TableSet, new: TableSet) -> tuple[Change, ...]:
     changes: list[Change] = []
     changes += [MeterChange(op, meter) for op, meter in _kept(old.meters, new.meters)]
     changes += [GroupChange(op, group) for op, group in _kept(old.groups, new.groups)]
-    gone = [entry for entry in unshared(old, new) if entry.key not in new.entries]
-    come = [entry for entry in unshared(new, old) if old.entries.get(entry.key) != entry]
+    before, after = apart(old.entries, new.entries)
+    gone = [entry for key, entry in before.items() if key not in after]
+    come = [entry for key, entry in after.items() if before.get(key) != entry]
     for owner in sorted(new.passing.keys() & {entry.owner for entry in come} if new.passing else ()):
         come += new.passing[owner]
     changes += [FlowChange("-", entry) for entry in sorted(gone, key=_table)]
     changes += [FlowChange("+", entry) for entry in sorted(come, key=_table, reverse=True)]
-    changes += [GroupChange("-", group) for number, group in sorted(old.groups.items()) if number not in new.groups]
-    changes += [MeterChange("-", meter) for number, meter in sorted(old.meters.items()) if number not in new.meters]
+    changes += [GroupChange("-", group) for group in _gone(old.groups, new.groups)]
+    changes += [MeterChange("-", meter) for meter in _gone(old.meters, new.meters)]
     return tuple(changes)
-
-
-def unshared(one: TableSet, other: TableSet) -> Iterator[FlowEntry]:
-    """Yield the entries of one set that are not also in the other as the same objects.
-
-    Two compilations share most entries; to look each of them up by its match takes many times as long.
-    """
-    shared = set(map(id, other.entries.values()))
-    return (entry for entry in one.entries.values() if id(entry) not in shared)
 
 
 def _table(entry: FlowEntry) -> int:
@@ -75,16 +68,20 @@ _One = TypeVar("_One")
 
 def _kept(old: Mapping[int, _One], new: Mapping[int, _One]) -> Iterator[tuple[Literal["+", "~"], _One]]:
     """Yield what is new or other than it was."""
-    for number, one in sorted(new.items()):
+    for number, one in sorted(new.items()) if new is not old else ():
         if number not in old:
             yield "+", one
         elif old[number] != one:
             yield "~", one
 
 
+def _gone(old: Mapping[int, _One], new: Mapping[int, _One]) -> list[_One]:
+    return [old[number] for number in sorted(old.keys() - new.keys())] if new is not old else []
+
+
 def patched(tables: TableSet, changes: Iterable[Change]) -> TableSet:
     """Return the tables after changes, as a switch would hold them."""
-    entries, groups, meters = dict(tables.entries), dict(tables.groups), dict(tables.meters)
+    entries, groups, meters = dict(tables.entries.items()), dict(tables.groups), dict(tables.meters)
     for change in changes:
         match change:
             case FlowChange("-", entry):

@@ -406,7 +406,3 @@ class TableSet:
             for number, group in self.groups.items()
         }
         return replace(self, groups=groups)
-
-    def owned_by(self, owners: frozenset[int]) -> Mapping[EntryKey, FlowEntry]:
-        """Return the entries whose cookie, without generation, is in ``owners``."""
-        return {key: entry for key, entry in self.entries.items() if entry.owner in owners}

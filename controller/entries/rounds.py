@@ -23,8 +23,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from controller.entries.changes import Change, FlowChange, GroupChange, MeterChange, difference, unshared
+from controller.entries.changes import Change, FlowChange, GroupChange, MeterChange, difference
 from controller.entries.flows import EntryKey, FlowEntry, SetField, TableSet
+from controller.entries.parts import Entries, apart
 
 Round = Mapping[str, tuple[Change, ...]]
 #: Tells of an entry of a switch whether it only delivers what another switch has let in.
@@ -63,9 +64,9 @@ def _moved_owners(old: Mapping[str, TableSet], new: Mapping[str, TableSet], is_e
     """Return the owners whose address is delivered somewhere else than before."""
     moved = set()
     for switch, before in old.items():
-        after = new.get(switch, TableSet())
-        for entry in unshared(before, after):
-            other = after.entries.get(entry.key, entry)
+        gone, come = apart(before.entries, new.get(switch, TableSet()).entries)
+        for key, entry in gone.items():
+            other = come.get(key, entry)
             if other is not entry and is_egress(switch, entry) and _destination(entry) != _destination(other):
                 moved.add(entry.owner)
     return frozenset(moved)
@@ -92,15 +93,16 @@ class _Sorter:
 
     def sorted(self) -> tuple[list[Change], ...]:
         found: tuple[list[Change], ...] = ([], [], [], [], [])
+        replaced, _ = apart(self.before.entries, self.after.entries)
         for change in difference(self.before, self.after):
-            found[self._round(change)].append(change)
+            found[self._round(change, replaced)].append(change)
         for entry in self._kept_of_moved():
             found[REVOKE].append(FlowChange("-", entry))
             if self.after.entries[entry.key] == entry:
                 found[INGRESS].append(FlowChange("+", entry))
         return found
 
-    def _round(self, change: Change) -> int:
+    def _round(self, change: Change, replaced: Entries) -> int:
         if isinstance(change, GroupChange | MeterChange):
             return {"+": EGRESS, "~": INGRESS, "-": GARBAGE}[change.op]
         if change.entry.key in self.ends:
@@ -109,7 +111,7 @@ class _Sorter:
             return OPEN
         egress = self.is_egress(change.entry)
         if change.op == "+":
-            return EGRESS if egress and change.entry.key not in self.before.entries else INGRESS
+            return EGRESS if egress and change.entry.key not in replaced else INGRESS
         if egress:
             return GARBAGE
         return REVOKE if change.entry.owner in self.moved else INGRESS

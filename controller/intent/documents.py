@@ -6,6 +6,7 @@ References, unique identities, prefixes that must not overlap: all faults are re
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, collapse_addresses, ip_network
 from typing import Any, TypeVar
@@ -34,6 +35,7 @@ from controller.intent.rules import intent_faults
 
 #: How a resolver is asked: RFC 1035, 4.2.
 DNS = (L4Port("tcp", 53), L4Port("udp", 53))
+_T = TypeVar("_T")
 
 
 def parse_intent(documents: Mapping[str, Document]) -> Intent:
@@ -47,15 +49,21 @@ def parse_intent(documents: Mapping[str, Document]) -> Intent:
         if missing:
             raise IntentRefused(missing)
         return Intent(generations=generations)
+    keys = sorted(documents)
+
+    def collect(kind: str, parse: Callable[[str, Mapping[str, Any]], _T]) -> dict[str, _T]:
+        found = keys[bisect_left(keys, f"{kind}/") : bisect_left(keys, f"{kind}0")]  # "0" comes next after "/"
+        return {key: _read(key, documents[key], parse) for key in found}
+
     intent = Intent(
         inventory=_read("inventory", documents["inventory"], _parse_inventory),
-        networks=_without_prefix(_collect(documents, "network/", _parse_network)),
-        policies=_collect(documents, "policy/", _parse_policy)
-        | _collect(documents, "expose/", _parse_expose)
-        | _collect(documents, "reach/", _parse_reach)
-        | _collect(documents, "resolver/", _parse_resolver),
-        bindings=_without_prefix(_collect(documents, "binding/", _parse_binding)),
-        services=_without_prefix(_collect(documents, "service/", _parse_service)),
+        networks=_without_prefix(collect("network", _parse_network)),
+        policies=collect("policy", _parse_policy)
+        | collect("expose", _parse_expose)
+        | collect("reach", _parse_reach)
+        | collect("resolver", _parse_resolver),
+        bindings=_without_prefix(collect("binding", _parse_binding)),
+        services=_without_prefix(collect("service", _parse_service)),
         generations=generations,
     )
     if faults := intent_faults(intent):
@@ -63,20 +71,11 @@ def parse_intent(documents: Mapping[str, Document]) -> Intent:
     return intent
 
 
-_T = TypeVar("_T")
-
-
 def _read(key: str, document: Document, parse: Callable[[str, Mapping[str, Any]], _T]) -> _T:
     if "value" not in document.memo:
         document.memo["value"] = parse(key, document.value)
     found: _T = document.memo["value"]
     return found
-
-
-def _collect(
-    documents: Mapping[str, Document], prefix: str, parse: Callable[[str, Mapping[str, Any]], _T]
-) -> dict[str, _T]:
-    return {key: _read(key, documents[key], parse) for key in sorted(documents) if key.startswith(prefix)}
 
 
 def _without_prefix(found: Mapping[str, _T]) -> dict[str, _T]:

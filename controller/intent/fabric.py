@@ -6,10 +6,12 @@ from __future__ import annotations
 import enum
 import hashlib
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from operator import attrgetter
 from typing import Any
 
 from controller.entries.addresses import IPV4, Address, Family, Prefix
@@ -176,7 +178,7 @@ class Border(Station):
         return self.gateway if family is IPV4 else self.gateway6
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Inventory:
     """The fabric: its switches, links, borders and the ports of the hosts; ``owned_vlans`` None: every VLAN is ours."""
 
@@ -193,8 +195,14 @@ class Inventory:
 
     def trunks(self, switch: str) -> Mapping[int, SwitchPort]:
         """Return the far end of each trunk port of ``switch``."""
-        ends = [(link.a, link.b) for link in self.links] + [(link.b, link.a) for link in self.links]
-        return {near.number: far for near, far in sorted(ends) if near.switch == switch}
+        return self._trunks.get(switch, {})
+
+    @cached_property
+    def _trunks(self) -> Mapping[str, Mapping[int, SwitchPort]]:
+        found: dict[str, dict[int, SwitchPort]] = {}
+        for near, far in sorted(ends for link in self.links for ends in ((link.a, link.b), (link.b, link.a))):
+            found.setdefault(near.switch, {})[near.number] = far
+        return found
 
     @property
     def stations(self) -> Iterator[Station]:
@@ -208,12 +216,28 @@ class Inventory:
 
     def ports(self, switch: str) -> tuple[int, ...]:
         """Return the numbers of the ports of ``switch`` that the inventory names, sorted."""
-        return tuple(sorted({*self.station_ports(switch), *self.trunks(switch)}))
+        return self._ports.get(switch, ())
+
+    @cached_property
+    def _ports(self) -> Mapping[str, tuple[int, ...]]:
+        return {name: tuple(sorted({*self.station_ports(name), *self.trunks(name)})) for name in self.switches}
 
     def station_ports(self, switch: str) -> tuple[int, ...]:
         """Return the numbers of the ports of ``switch`` to hosts and borders, sorted."""
-        numbers = {port.number for station in self.stations for port in station.ports if port.switch == switch}
+        numbers = {port.number for one in self.stations_on(switch) for port in one.ports if port.switch == switch}
         return tuple(sorted(numbers))
+
+    def stations_on(self, switch: str) -> Sequence[Station]:
+        """Return the hosts and borders that have a port on ``switch``."""
+        return self._stations_on.get(switch, ())
+
+    @cached_property
+    def _stations_on(self) -> Mapping[str, Sequence[Station]]:
+        found: dict[str, list[Station]] = {}
+        for station in self.stations:
+            for home in station.homes:
+                found.setdefault(home, []).append(station)
+        return found
 
 
 @dataclass(frozen=True, slots=True)
@@ -295,6 +319,14 @@ class Binding:
 
 
 @dataclass(frozen=True, slots=True)
+class Members:
+    """Nodes that are checked or compiled together; its hash is quickly made, to remember results by."""
+
+    bindings: tuple[Binding, ...] = field(hash=False)
+    generations: tuple[int, ...]
+
+
+@dataclass(frozen=True)
 class Intent:
     """Everything that the switches have to make true.
 
@@ -307,3 +339,24 @@ class Intent:
     bindings: Mapping[str, Binding] = field(default_factory=dict)
     services: Mapping[str, ServiceAddress] = field(default_factory=dict)
     generations: Mapping[str, int] = field(default_factory=dict)
+
+    @cached_property
+    def by_network(self) -> Mapping[str, Members]:
+        """The nodes of each network that has some."""
+        return self._grouped(attrgetter("network"))
+
+    @cached_property
+    def by_host(self) -> Mapping[str, Members]:
+        """The nodes of each host that has some."""
+        return self._grouped(attrgetter("host"))
+
+    @cached_property
+    def _generations(self) -> Sequence[int]:
+        return [self.generations.get("binding/" + node, 0) for node in self.bindings]
+
+    def _grouped(self, name: Callable[[Binding], str]) -> Mapping[str, Members]:
+        groups = defaultdict(list)
+        bindings = self.bindings.values()
+        for group, row in zip(map(name, bindings), zip(bindings, self._generations, strict=True), strict=True):
+            groups[group].append(row)
+        return {group: Members(*zip(*rows, strict=True)) for group, rows in groups.items()}

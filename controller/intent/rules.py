@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
 
 from controller.entries.addresses import FAMILIES, Address, Prefix, family_of, format_mac
 from controller.intent.fabric import (
@@ -13,6 +15,7 @@ from controller.intent.fabric import (
     Intent,
     Inventory,
     L4Port,
+    Members,
     Network,
     Policy,
     Refusal,
@@ -20,6 +23,8 @@ from controller.intent.fabric import (
     SwitchPort,
 )
 from controller.intent.outside import Outside, holds
+
+REMEMBERED_NETWORKS = 2048
 
 
 def intent_faults(intent: Intent) -> list[Refusal]:
@@ -33,7 +38,45 @@ def intent_faults(intent: Intent) -> list[Refusal]:
     faults += _overlaps(inventory, intent.networks)
     for policy in intent.policies.values():
         faults += _policy_faults(policy, inventory, intent.networks, outside)
-    faults += _binding_faults(intent)
+    if faults or not _is_sound(intent):
+        faults += _node_faults(intent)
+    return faults
+
+
+@dataclass(frozen=True, slots=True)
+class _Tier:
+    """All that the rules of one network's nodes look at."""
+
+    inventory: Inventory = field(hash=False)
+    network: Network = field(hash=False)
+    service: ServiceAddress | None = field(hash=False)
+    members: Members
+
+
+def _is_sound(intent: Intent) -> bool:
+    """Tell whether ``_node_faults`` finds nothing where no subnets overlap, by looking at networks that changed."""
+    assert intent.inventory is not None
+    bindings, nobody = intent.bindings, Members((), ())
+    return (
+        intent.by_network.keys() | intent.services.keys() <= intent.networks.keys()
+        and list(bindings) == [binding.node for binding in bindings.values()]
+        and len({binding.mac for binding in bindings.values()}) == len(bindings)
+        and all(
+            _is_sound_alone(_Tier(intent.inventory, one, intent.services.get(key), intent.by_network.get(key, nobody)))
+            for key, one in intent.networks.items()
+        )
+    )
+
+
+@lru_cache(maxsize=REMEMBERED_NETWORKS)
+def _is_sound_alone(tier: _Tier) -> bool:
+    key, bindings = tier.network.key, {binding.node: binding for binding in tier.members.bindings}
+    services = {} if tier.service is None else {key: tier.service}
+    return not _node_faults(Intent(tier.inventory, {key: tier.network}, {}, bindings, services))
+
+
+def _node_faults(intent: Intent) -> list[Refusal]:
+    faults = list(_binding_faults(intent))
     holders = {
         address: node
         for node, binding in intent.bindings.items()

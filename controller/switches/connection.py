@@ -14,6 +14,7 @@ from typing import Any
 from controller.entries import texts
 from controller.entries.changes import Change, FlowChange, GroupChange, MeterChange, difference, patched
 from controller.entries.flows import COOKIE_OWNER_MASK, EntryKey, Kind, TableSet
+from controller.entries.parts import owned_by
 from controller.intent.fabric import Switch
 from controller.switches.channel import (
     Channel,
@@ -32,6 +33,8 @@ OnReading = Callable[[str, FlowReading], None]
 
 #: More owners than this in one change are read back by one request for everything.
 OWNERS_READ_SINGLY = 8
+#: But of a large switch one owner is read singly for each so many of its entries.
+ENTRIES_A_REQUEST = 256
 #: Differences that a message or an event names; the rest is counted.
 NAMED_DIFFERENCES = 5
 
@@ -87,7 +90,8 @@ class SwitchConnection:
         self.stood = asyncio.Event()  # a role was granted
         self._generation = 0  # under which the role was granted
         self._was_master = False
-        self.known: TableSet | None = None
+        self._known: TableSet | None = None
+        self._made: Sequence[Change] = ()  # since; most are confirmed before anybody asks what is known
         self.confirmed: TableSet | None = None
         """What it was last brought to and read back with; None from the first change on the way to something else."""
         self.inspected = False  # what it holds was read: it is or was one of the inventory
@@ -95,6 +99,17 @@ class SwitchConnection:
         self.drift = 0
         self.last_verified: datetime | None = None
         self.lock = asyncio.Lock()
+
+    @property
+    def known(self) -> TableSet | None:
+        """What the switch holds; None where that has to be read."""
+        if self._known is not None and self._made:
+            self.known = patched(self._known, self._made)
+        return self._known
+
+    @known.setter
+    def known(self, tables: TableSet | None) -> None:
+        self._known, self._made = tables, ()
 
     def is_master(self, tenure: Tenure) -> bool:
         """Tell whether the switch granted MASTER under the generation by which we lead."""
@@ -155,11 +170,13 @@ class SwitchConnection:
     async def apply(self, changes: Sequence[Change]) -> None:
         """Make changes.  Only under ``lock``.  Raises ChannelError; then it is not known what the switch holds."""
         if changes:
-            before, self.known = await self.ensure_known(), None
-            self.confirmed = None
+            if self._known is None:
+                await self._read()
+            after = self._known, (*self._made, *changes)
+            self.known = self.confirmed = None
             with self._writing():
                 await self.channel.apply(changes)
-            self.known = patched(before, changes)
+            self._known, self._made = after
 
     async def confirm(self, changes: Sequence[Change], wanted: TableSet) -> None:
         """Read back what was changed and compare it with what is wanted.  Only under ``lock``.  Raises ChannelError."""
@@ -201,7 +218,7 @@ class SwitchConnection:
             elif expected is None and drift.count:
                 self.confirmed = None
             else:
-                changes = difference(found, wanted)
+                changes = difference(found, wanted) if drift.count else ()
                 await self.apply(changes)
                 await self.confirm(changes, wanted)
         return drift
@@ -232,7 +249,7 @@ class SwitchConnection:
         """Compare every owner that was touched, and all groups and meters if one was."""
         entries = (change.entry for change in changes if isinstance(change, FlowChange))
         owners = frozenset(entry.owner for entry in entries if entry.kind is not Kind.LEARNED)
-        if len(owners) > OWNERS_READ_SINGLY:
+        if len(owners) > max(OWNERS_READ_SINGLY, len(wanted.entries) // ENTRIES_A_REQUEST):
             readings = [await self.channel.read_flows()]
         else:
             singly = (self.channel.read_flows(owner, COOKIE_OWNER_MASK) for owner in sorted(owners))
@@ -244,7 +261,7 @@ class SwitchConnection:
             groups = TableSet.of((), (await self.channel.read_groups()).groups).groups
         if any(isinstance(change, MeterChange) for change in changes):
             meters = TableSet.of((), (), (await self.channel.read_meters()).meters).meters
-        expected = TableSet(wanted.owned_by(owners), wanted.groups, wanted.meters)
+        expected = TableSet(owned_by(wanted.entries, owners), wanted.groups, wanted.meters)
         drift = Drift.between(TableSet(actual, groups, meters), expected, 0)
         if drift.count:
             examples = "; ".join(drift.examples(NAMED_DIFFERENCES))

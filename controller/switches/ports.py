@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from controller.intent.fabric import Inventory
+from controller.intent.fabric import Border, Inventory
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,12 +71,10 @@ class Attached:
 def attached(inventory: Inventory, switch: str) -> Mapping[int, Attached]:
     """Return what the inventory hangs on each port of a switch, in the order of the ports' numbers."""
     found = {}
-    for name, host in inventory.hosts.items():
-        for port in host.ports:
-            if port.switch == switch:
-                found[port.number] = Attached("host", name, host.nic_at(port))
-    for name, border in inventory.borders.items():
-        found.update({port.number: Attached("border", name) for port in border.ports if port.switch == switch})
+    for station in inventory.stations_on(switch):
+        kind = "border" if isinstance(station, Border) else "host"
+        ports = (port for port in station.ports if port.switch == switch)
+        found.update({port.number: Attached(kind, station.name, station.nic_at(port)) for port in ports})
     for number, far in inventory.trunks(switch).items():
         found[number] = Attached("switch", far.switch, f"port {far.number}")
     return dict(sorted(found.items()))

@@ -108,9 +108,11 @@ class PortWatch:
 
     def down(self) -> frozenset[SwitchPort]:
         """Return the ports of the inventory that are down, as far as their switches told."""
+        if (inventory := self._inventory()) is None:
+            return frozenset()
         return frozenset(
             SwitchPort(switch, number)
             for switch, states in self._states.items()
-            for number in self._attached(switch)
+            for number in inventory.ports(switch)
             if number not in states or not states[number].up
         )

@@ -269,6 +269,9 @@ class Switches:
                 # Before the inventory names it nothing is known of this switch: it may not be ours to change.
                 if connection.name in self._target().tables:
                     await self._inspect(connection, first)
+                    if first:  # all connect at once, and to read them all at once would hold up everything else
+                        names = list(self._target().tables)
+                        pause *= 1 - (names.index(connection.name) / len(names) if connection.name in names else 0)
                     first = False
                 elif connection.inspected:
                     await self._mend(connection)  # what failed when it left the inventory

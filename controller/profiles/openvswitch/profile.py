@@ -6,7 +6,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, lru_cache
 
 from controller.entries.addresses import Address
 from controller.entries.flows import (
@@ -14,7 +14,6 @@ from controller.entries.flows import (
     OUR_TAG,
     VLAN_PRESENT,
     Action,
-    EntryKey,
     FlowEntry,
     Goto,
     GroupEntry,
@@ -29,7 +28,8 @@ from controller.entries.flows import (
     make_cookie,
     match,
 )
-from controller.intent.fabric import Binding, Intent, Inventory, Refusal, ServiceAddress, SwitchPort
+from controller.entries.parts import Part, Parts
+from controller.intent.fabric import Border, Intent, Inventory, Members, Refusal, ServiceAddress, SwitchPort
 from controller.intent.outside import Outside
 from controller.intent.topology import Topology
 from controller.profiles.base import Capabilities, SwitchProfile, Use
@@ -56,7 +56,13 @@ from controller.profiles.openvswitch.reach import (
     marks,
     reaches,
 )
-from controller.profiles.openvswitch.services import service_cookie, service_entries, settling_entries, wake_meters
+from controller.profiles.openvswitch.services import (
+    service_base,
+    service_cookie,
+    service_entries,
+    settling_entries,
+    wake_meters,
+)
 from controller.profiles.openvswitch.words import TABLE_NAMES, uses_of
 
 MULTICAST_BIT = 1 << 40  # lowest bit of the first byte of a MAC address
@@ -65,6 +71,9 @@ MAX_PORT = 0xFEFF  # NXM_OF_IN_PORT has 16 bits and Open vSwitch keeps 0xff00 an
 
 METER_TRUNKS = MeterEntry(OUR_TAG << 8 | 1, rate=200, burst=100)
 STATION_METERS = range(OUR_TAG << 8 | 2, OUR_TAG << 8 | 0xFF)  # the last one is for probes
+
+#: Versions of networks, and of hosts at a port, whose entries are kept.  Beyond that compiling takes longer.
+REMEMBERED_NETWORKS, REMEMBERED_PORTS = 1024, 4096
 
 _EGRESS_TABLES = frozenset({TABLE_FROM_TRUNK, TABLE_TO_STATION})
 
@@ -94,7 +103,7 @@ class OpenVSwitchProfile(SwitchProfile):
 
     def faults(self, inventory: Inventory, switch: str) -> list[Refusal]:
         found = []
-        for station in inventory.stations:
+        for station in inventory.stations_on(switch):
             numbers = [port.number for port in station.ports if port.switch == switch]
             if len(numbers) > 1:
                 ports = " and ".join(map(str, numbers))
@@ -118,7 +127,7 @@ class OpenVSwitchProfile(SwitchProfile):
         fabric = self._fabric  # once: another thread may compile another intent meanwhile
         if fabric is None or not fabric.is_of(inventory, generation, tags):
             fabric = self._fabric = _Fabric(inventory, generation, tags)
-        nodes = _Nodes(intent, fabric, tags)
+        nodes = _Nodes(intent, fabric)
         return {switch: nodes.tables(switch) for switch in switches}
 
     def is_egress(self, entry: FlowEntry) -> bool:
@@ -131,7 +140,6 @@ class OpenVSwitchProfile(SwitchProfile):
         return TABLE_NAMES.get(table, "")
 
 
-Entries = Mapping[EntryKey, FlowEntry]
 #: The VLANs of the networks that tagged hosts have nodes of, by host.
 Tags = Mapping[str, frozenset[int]]
 
@@ -154,9 +162,44 @@ class _Seen:
 
     trunks: tuple[int, ...]
     unreachable: frozenset[str]
-    entries: Entries
-    groups: tuple[GroupEntry, ...]
+    entries: Part
+    groups: Mapping[int, GroupEntry]
     meters: tuple[MeterEntry, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class _Traits:
+    """What the entries of a node need to know of its network.
+
+    ``peers``: it opens ports among its own nodes.  ``resolver`` is whom they may ask for names while they are dark.
+    ``service`` are the cookie and the addresses of its service.
+    """
+
+    number: int
+    vlan: int | None = field(hash=False)
+    peers: bool = field(hash=False)
+    resolver: Address | None = field(hash=False)
+    service: tuple[int, tuple[Address | None, ...]] | None = field(hash=False)
+
+
+@dataclass(frozen=True, slots=True)
+class _Shared:
+    """What decides of the entries that do not depend on a switch's own ports; ``generation`` is the service's."""
+
+    members: Members
+    traits: _Traits
+    service: ServiceAddress | None = field(hash=False)
+    generation: int
+    unreachable: frozenset[str]
+    with_trunks: bool
+
+
+@dataclass(frozen=True, slots=True)
+class _Guests:
+    """The nodes of a host, and the traits of their networks."""
+
+    members: Members
+    traits: tuple[_Traits, ...] = field(hash=False)
 
 
 @dataclass
@@ -173,27 +216,55 @@ class _Fabric:
         self.ids = ids_of(self.destinations)
         self.outside = Outside(self.inventory.borders)
         self._topology = Topology.of(self.inventory)
-        self._policy: tuple[Intent, Entries] | None = None
+        self._policy: tuple[Intent, Part, dict[SwitchPort, Part]] | None = None
+        self.of_network = lru_cache(REMEMBERED_NETWORKS)(lambda shared: Part(self._of_network(shared)))
+        self.of_port = lru_cache(REMEMBERED_PORTS)(lambda *what: Part(_pins(*what)))
 
     def is_of(self, inventory: Inventory, generation: int, tags: Tags) -> bool:
         """Tell whether it is what follows from these."""
         same = self.inventory is inventory or self.inventory == inventory
         return same and self.generation == generation and self.tags == tags
 
-    def policy(self, intent: Intent) -> Entries:
-        """Return tables 9 and 10.  They are made without knowing nodes and slots, and kept while only those change."""
+    def policy(self, intent: Intent) -> tuple[Part, Mapping[SwitchPort, Part]]:
+        """Return tables 9 and 10, and what nobody may send in the name of nodes from behind each port of a border.
+
+        They are made without knowing nodes and slots, and kept while only those change.
+        """
         keys = ("inventory", *intent.policies, *(f"network/{key}" for key in intent.networks))
         bare = replace(
             intent,
             bindings={},
-            services={key: replace(one, slots=(), pins={}) for key, one in intent.services.items()},
+            services={
+                key: ServiceAddress(one.key, one.network, one.address, one.address6, (), wakes=one.wakes)
+                for key, one in intent.services.items()
+            },
             generations={key: intent.generations.get(key, 0) for key in keys},
         )
         kept = self._policy
         if kept is None or kept[0] != bare:
-            entries = itertools.chain(outside_table(bare, self.outside), policy_table(bare, self.inventory))
-            kept = self._policy = bare, TableSet.of(entries).entries
-        return kept[1]
+            entries = outside_table(bare, self.outside), policy_table(bare, self.inventory)
+            strangers = {
+                port: Part(stranger_entries(bare, self.outside, border, port.number))
+                for border in self.inventory.borders.values()
+                for port in border.ports
+            }
+            kept = self._policy = bare, Part(itertools.chain(*entries, service_base(self.generation))), strangers
+        return kept[1:]
+
+    def _of_network(self, shared: _Shared) -> Iterator[FlowEntry]:
+        """Yield tables 20 to 30, and 31 where there are trunks, without what is behind unreachable destinations."""
+        members, traits, mac = shared.members, shared.traits, self.inventory.mac
+        if shared.service is not None:
+            yield from service_entries(shared.service, traits.number, members.bindings, shared.generation)
+        for binding, generation in zip(members.bindings, members.generations, strict=True):
+            destination = destination_key(binding.host, Kind.HOST, traits.vlan if binding.host in self.tags else None)
+            if destination in shared.unreachable:
+                continue
+            group = self.ids[destination].first
+            entries = delivery_entries(binding, generation, group, mac, traits.number if traits.peers else None)
+            if traits.service is not None:
+                entries += member_entries(binding, *traits.service, group, mac)
+            yield from (entry for entry in entries if shared.with_trunks or entry.table != TABLE_FROM_TRUNK)
 
     def seen_from(self, switch: str) -> _Seen:
         """Return what a switch has."""
@@ -203,8 +274,8 @@ class _Fabric:
             self._seen[switch] = _Seen(
                 trunks=trunks,
                 unreachable=frozenset(key for key, reach in found.items() if not reach.reachable),
-                entries=TableSet.of(self._entries(switch, trunks, found)).entries,
-                groups=tuple(group for reach in found.values() for group in reach.groups()),
+                entries=Part(self._entries(switch, trunks, found)),
+                groups=TableSet.of((), (group for reach in found.values() for group in reach.groups())).groups,
                 meters=(METER_TRUNKS, *map(_station_meter, self.inventory.station_ports(switch))),
             )
         return self._seen[switch]
@@ -255,113 +326,79 @@ def _station_meter(port: int) -> MeterEntry:
     return MeterEntry(STATION_METERS[port % len(STATION_METERS)], rate=20, burst=20)
 
 
-@dataclass(frozen=True, slots=True)
-class _Place:
-    """Where a node is: its destination, and the tag that its frames carry on the tagged ports of its host."""
+def _pins(guests: _Guests, port: int, tagged: bool) -> Iterator[FlowEntry]:
+    """Yield what nodes may send on a port of their host; members of a service answer from its addresses too."""
+    for binding, generation, traits in zip(
+        guests.members.bindings, guests.members.generations, guests.traits, strict=True
+    ):
+        vlan = traits.vlan if tagged else None
+        yield from pin_entries(binding, traits.number, generation, port, vlan, traits.resolver)
+        if traits.service is not None and binding.phase.serves:
+            yield from member_pins(binding, traits.number, *traits.service, port, vlan)
 
-    binding: Binding
-    destination: str
-    vlan: int | None
 
-
-@dataclass(frozen=True)
 class _Nodes:
-    """The tables of an intent: what nodes, policies and services add to the fabric."""
+    """The tables of an intent: what nodes, policies and services add to the fabric.
 
-    intent: Intent
-    fabric: _Fabric
-    tags: Tags
+    Each network and each port of a host is a part of its own, which is made anew only if something of it has changed.
+    """
+
+    def __init__(self, intent: Intent, fabric: _Fabric) -> None:
+        self._intent = intent
+        self._fabric = fabric
+        self._policy, self._strangers = fabric.policy(intent)
+        self._settling = settling_entries(intent)
+        self._meters = tuple(wake_meters(intent))
+        self._delivered: dict[tuple[frozenset[str], bool], list[Part]] = {}
 
     def tables(self, switch: str) -> TableSet:
         """Return everything of one switch."""
-        seen = self.fabric.seen_from(switch)
-        standing = (seen.entries, self._deliveries(seen.unreachable, bool(seen.trunks)))
-        meters = (*seen.meters, *wake_meters(self.intent))
-        return TableSet.of(self._pins(switch), seen.groups, meters, standing, self._settling)
+        seen = self._fabric.seen_from(switch)
+        common = (self._policy, *self._deliveries(seen.unreachable, bool(seen.trunks)))
+        meters = {meter.meter: meter for meter in (*seen.meters, *self._meters)}
+        return TableSet(Parts((seen.entries, *self._own(switch)), common), seen.groups, meters, self._settling)
+
+    def _deliveries(self, unreachable: frozenset[str], with_trunks: bool) -> list[Part]:
+        """Return the part of each network; most switches have the same."""
+        intent, seen, nobody = self._intent, (unreachable, with_trunks), Members((), ())
+        if seen not in self._delivered:
+            self._delivered[seen] = [
+                self._fabric.of_network(_Shared(
+                    intent.by_network.get(key, nobody), traits, intent.services.get(key),
+                    intent.generations.get(f"service/{key}", 0), *seen,
+                ))
+                for key, traits in self._traits.items()
+            ]  # fmt: skip
+        return self._delivered[seen]
+
+    def _own(self, switch: str) -> Iterator[Part]:
+        """Yield the part of each port of a host or border."""
+        for station in self._fabric.inventory.stations_on(switch):
+            port = next(port for port in station.ports if port.switch == switch)
+            if isinstance(station, Border):
+                yield self._strangers[port]
+            elif station.name in self._guests:
+                yield self._fabric.of_port(self._guests[station.name], port.number, port in station.tagged)
 
     @cached_property
-    def _places(self) -> Mapping[str, tuple[_Place, ...]]:
-        """The nodes of each host."""
-        found: dict[str, list[_Place]] = {}
-        for binding in self.intent.bindings.values():
-            vlan = self.intent.networks[binding.network].vlan if binding.host in self.tags else None
-            place = _Place(binding, destination_key(binding.host, Kind.HOST, vlan), vlan)
-            found.setdefault(binding.host, []).append(place)
-        return {host: tuple(places) for host, places in found.items()}
+    def _guests(self) -> Mapping[str, _Guests]:
+        traits = self._traits
+        return {
+            host: _Guests(members, tuple([traits[binding.network] for binding in members.bindings]))
+            for host, members in self._intent.by_host.items()
+        }
 
     @cached_property
-    def _policy(self) -> Entries:
-        """Tables 9, 10 and 20 to 26: the same on every switch."""
-        return TableSet.of(service_entries(self.intent), standing=(self.fabric.policy(self.intent),)).entries
+    def _traits(self) -> Mapping[str, _Traits]:
+        intent, policies = self._intent, self._intent.policies.values()
+        peers = {policy.source for policy in policies if policy.source == policy.target}
+        resolvers = {one.source: one.addresses[0].network_address for one in policies if one.looks_up}
+        services = {key: (service_cookie(one), (one.address, one.address6)) for key, one in intent.services.items()}
+        return {
+            key: _traits(one.number, one.vlan, key in peers, resolvers.get(key), services.get(key))
+            for key, one in intent.networks.items()
+        }
 
-    @cached_property
-    def _settling(self) -> Mapping[int, tuple[FlowEntry, ...]]:
-        return settling_entries(self.intent)
 
-    @cached_property
-    def _delivered(self) -> dict[tuple[frozenset[str], bool], Entries]:
-        return {}
-
-    def _deliveries(self, unreachable: frozenset[str], with_trunks: bool) -> Entries:
-        """Return tables 9 to 30, and 31 where there are trunks, without what is behind unreachable destinations.
-
-        Most switches have the same.
-        """
-        key = (unreachable, with_trunks)
-        if key not in self._delivered:
-            entries = (entry for entry in self._to_nodes(unreachable) if with_trunks or entry.table != TABLE_FROM_TRUNK)
-            self._delivered[key] = TableSet.of(entries, standing=(self._policy,)).entries
-        return self._delivered[key]
-
-    def _to_nodes(self, unreachable: frozenset[str]) -> Iterator[FlowEntry]:
-        intent, mac = self.intent, self.fabric.inventory.mac
-        for place in itertools.chain.from_iterable(self._places.values()):
-            if place.destination in unreachable:
-                continue
-            binding, group = place.binding, self.fabric.ids[place.destination].first
-            generation, peers = intent.generations.get(f"binding/{binding.node}", 0), self._peers.get(binding.network)
-            yield from delivery_entries(binding, generation, group, mac, peers)
-            service = intent.services.get(binding.network)
-            if service is not None:
-                addresses = (service.address, service.address6)
-                yield from member_entries(binding, service_cookie(service), addresses, group, mac)
-
-    @cached_property
-    def _peers(self) -> Mapping[str, int]:
-        """The ids of the networks that open ports among their own nodes."""
-        same = (policy.source for policy in self.intent.policies.values() if policy.source == policy.target)
-        return {name: self.intent.networks[name].number for name in same}
-
-    @cached_property
-    def _resolvers(self) -> Mapping[str, Address]:
-        """Whom the nodes of each network may ask for names before they are admitted."""
-        policies = self.intent.policies.values()
-        return {one.source: one.addresses[0].network_address for one in policies if one.looks_up}
-
-    def _service_of(self, binding: Binding) -> ServiceAddress | None:
-        """Return the service that a node is a member of."""
-        return self.intent.services.get(binding.network) if binding.phase.serves else None
-
-    def _pins(self, switch: str) -> Iterator[FlowEntry]:
-        """Yield what nodes may send on the ports of their hosts; members of a service answer from its addresses too.
-
-        And what nobody may send in their name from behind a border.
-        """
-        intent = self.intent
-        for border in self.fabric.inventory.borders.values():
-            if (port := border.port_on(switch)) is not None:
-                yield from stranger_entries(intent, self.fabric.outside, border, port)
-        for host in self.fabric.inventory.hosts.values():
-            port = host.port_on(switch)
-            if port is None:
-                continue
-            tagged = SwitchPort(switch, port) in host.tagged
-            for place in self._places.get(host.name, ()):
-                binding, vlan = place.binding, place.vlan if tagged else None
-                number = intent.networks[binding.network].number
-                generation = intent.generations.get(f"binding/{binding.node}", 0)
-                yield from pin_entries(binding, number, generation, port, vlan, self._resolvers.get(binding.network))
-                service = self._service_of(binding)
-                if service is not None:
-                    addresses = (service.address, service.address6)
-                    yield from member_pins(binding, number, service_cookie(service), addresses, port, vlan)
+#: Equal ones are the same object, which is compared at once.
+_traits = lru_cache(REMEMBERED_NETWORKS)(_Traits)

@@ -39,7 +39,7 @@ from controller.entries.flows import (
     make_cookie,
     match,
 )
-from controller.intent.fabric import Intent, ServiceAddress
+from controller.intent.fabric import Binding, Intent, ServiceAddress
 from controller.profiles.openvswitch.reach import TABLE_DELIVER
 
 TABLE_SERVICE = 20
@@ -73,15 +73,20 @@ WAKE_RATE, WAKE_BURST = 50, 64
 Matching = Callable[..., Match]
 
 
-def service_entries(intent: Intent) -> Iterator[FlowEntry]:
-    """Return tables 20 to 26; they are the same on every switch."""
-    base = make_cookie(Kind.BASE, 0, intent.generations.get("inventory", 0))
+def service_base(generation: int) -> Iterator[FlowEntry]:
+    """Yield what tables 20 to 26 have without any service; they are the same on every switch."""
+    base = make_cookie(Kind.BASE, 0, generation)
     yield FlowEntry(TABLE_SERVICE, 0, match(), (Goto(TABLE_DELIVER),), base)
     yield FlowEntry(TABLE_CHOOSE, 0, match(), (), base)
-    for service in intent.services.values():
-        members = tuple((node, int(intent.bindings[node].address)) for node in dict.fromkeys(service.slots))
-        number, generation = intent.networks[service.network].number, intent.generations.get(service.key, 0)
-        yield from _remembered(service, number, members, generation)
+
+
+def service_entries(
+    service: ServiceAddress, network: int, nodes: Iterable[Binding], generation: int
+) -> tuple[FlowEntry, ...]:
+    """Return what they have for one service, whose network has this id and these nodes."""
+    addresses = {one.node: int(one.address) for one in nodes}
+    members = tuple((node, addresses[node]) for node in dict.fromkeys(service.slots))
+    return _remembered(service, network, members, generation)
 
 
 def service_cookie(service: ServiceAddress, generation: int = 0) -> int:

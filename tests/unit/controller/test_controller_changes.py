@@ -12,8 +12,9 @@ import pytest
 from controller.compile import ledger
 from controller.compile.compiler import Compilation, compile_documents
 from controller.compile.ledger import Ledger, OpenTransaction
-from controller.entries.changes import Change, FlowChange, difference, patched, unshared
+from controller.entries.changes import Change, FlowChange, difference, patched
 from controller.entries.flows import FlowEntry, Kind, TableSet, make_cookie, match
+from controller.entries.parts import apart
 from controller.intent.fabric import Document
 from tests.unit.controller import samples
 
@@ -40,11 +41,11 @@ def test_shared_and_read_entries_give_the_same_difference() -> None:
 def test_only_what_is_not_the_same_object_is_looked_at() -> None:
     before = samples.compiled(samples.shop()).tables["sw1"]
     after = samples.compiled(samples.shop(app_1="draining")).tables["sw1"]
-    looked_at = list(unshared(after, before))
+    gone, looked_at = apart(before.entries, after.entries)
     assert 0 < len(looked_at) < len(after.entries)
     changed = {change.entry for change in difference(before, after) if isinstance(change, FlowChange)}
-    assert changed <= {*looked_at, *unshared(before, after)}
-    assert len(list(unshared(copied(after), before))) == len(after.entries)
+    assert changed <= {*looked_at.values(), *gone.values()}
+    assert len(apart(copied(after).entries, before.entries)[0]) == len(after.entries)
 
 
 def test_what_ends_by_itself_goes_with_other_entries_of_its_owner_and_is_not_missed() -> None:
