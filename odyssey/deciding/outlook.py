@@ -34,6 +34,9 @@ class NodeSeen:
     told: str = ""
 
 
+_UNSEEN = NodeSeen()
+
+
 @dataclass(frozen=True, slots=True)
 class Tries:
     """How often in a row nodes of one revision failed, when it was last (seconds since 1970), and how."""
@@ -83,7 +86,7 @@ class Outlook:
 
     def sees(self, node: NodeState) -> NodeSeen:
         """What is known of a node. However well it is, it serves nobody while its host is cut off."""
-        seen = self.seen.get(node.name, NodeSeen())
+        seen = self.seen.get(node.name, _UNSEEN)
         cut = self.state.cut.get(node.host)
         return replace(seen, healthy=False, seconds=0.0, reason=cut) if cut is not None else seen
 

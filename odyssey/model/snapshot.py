@@ -5,7 +5,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from ipaddress import IPv4Address
+from operator import attrgetter
 from typing import Any
 
 from odyssey.model.holdings import Holdings, Volume
@@ -35,6 +37,22 @@ from odyssey.model.thresholds import Hold
 Documents = Mapping[str, Mapping[str, Any]]
 WISHES = ("platform/", "network/", "revision/", "rollout/")
 """Keys of the documents that say how many nodes are wanted, and how large."""
+
+_NO_ROLLOUT, _NO_USE = Rollout(), HostUse()
+
+
+class _Sorted:
+    """Nodes by network and ordinal: sorted when first asked for, and once for all snapshots that have these nodes."""
+
+    def __init__(self, nodes: Mapping[str, NodeState]) -> None:
+        self.nodes = nodes
+
+    @cached_property
+    def by_network(self) -> Mapping[str, list[NodeState]]:
+        found: dict[str, list[NodeState]] = {}
+        for node in sorted(self.nodes.values(), key=attrgetter("ordinal")):
+            found.setdefault(node.key, []).append(node)
+        return found
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,12 +114,12 @@ class Snapshot:
     asker: str = ""
     time: float = 0.0
     ill: Mapping[str, str] = field(default_factory=dict)
-    _by_network: dict[str, list[NodeState]] = field(init=False, repr=False, compare=False, default_factory=dict)
+    _sorted: _Sorted = field(repr=False, compare=False, default=_Sorted({}))
     _made: dict[str, Network] = field(init=False, repr=False, compare=False, default_factory=dict)
 
     def __post_init__(self) -> None:
-        for node in sorted(self.nodes.values(), key=lambda item: item.ordinal):
-            self._by_network.setdefault(node.key, []).append(node)
+        if self._sorted.nodes is not self.nodes:
+            object.__setattr__(self, "_sorted", _Sorted(self.nodes))
 
     def expecting(self, coming: Documents) -> Snapshot:
         """The same, with documents that open transactions would set."""
@@ -216,7 +234,7 @@ class Snapshot:
 
     def rollout(self, key: str) -> Rollout:
         """How far the network ``shop/app`` has come with what its nodes are made from."""
-        return self.rollouts.get(key, Rollout())
+        return self.rollouts.get(key, _NO_ROLLOUT)
 
     def revision(self, key: str, number: int) -> Revision | None:
         """What nodes of a revision are made from; None if that is what the platform's document says."""
@@ -260,7 +278,7 @@ class Snapshot:
 
     def nodes_of(self, key: str, *phases: str) -> tuple[NodeState, ...]:
         """Nodes of a network by ordinal, all of them or those in one of `phases`."""
-        nodes = self._by_network.get(key, ())
+        nodes = self._sorted.by_network.get(key, ())
         return tuple(node for node in nodes if not phases or node.phase in phases)
 
     def admitted(self, key: str) -> tuple[NodeState, ...]:
@@ -310,7 +328,7 @@ class Snapshot:
 
     def _use(self, host: str) -> HostUse:
         """How a host is used, by itself or with its rack or site."""
-        own = self.uses.get(host, HostUse())
+        own = self.uses.get(host, _NO_USE)
         if not self.places or self.inventory is None or host not in self.inventory.hosts:
             return own
         return strictest((own, *self.uses_around(self.inventory.hosts[host].labels)))

@@ -237,7 +237,8 @@ class Engine:
             await self._questions.wait_for(expected(self._view.state()), grace)
         if work.wish.prompt and not work.wish.goal(known := self._known(work, {})).asks_hosts(known):
             return known
-        holdings = await self._questions.holdings(self._view.needs() | work.wish.needs)
+        ask = self._questions.holdings_for_many if work.own else self._questions.holdings
+        holdings = await ask(self._view.needs() | work.wish.needs)
         # Nobody else waits for a controller that hangs.
         switches = await self._questions.switches() if work.wish.asks_switches else frozenset()
         return self._known(work, holdings, switches)

@@ -36,6 +36,8 @@ class Questions:
         self._hub = hub
         self._spokesman = spokesman
         self._timeout = timeout
+        self._asking: dict[tuple[Needs, frozenset[str]], asyncio.Task[dict[str, Holdings]]] = {}
+        self._turn = asyncio.Lock()
 
     def present(self) -> Mapping[str, float]:
         """The participants that are connected now, and since when; of several controllers the first is `controller`."""
@@ -105,6 +107,19 @@ class Questions:
         """Which of all that nodes may need each host, or each of `hosts`, has; who does not answer is left out."""
         answers = await each(self.agents() if hosts is None else hosts, lambda host: self._holdings(host, needs))
         return {host: answer for host, answer in answers.items() if answer is not None}
+
+    async def holdings_for_many(self, needs: Needs) -> dict[str, Holdings]:
+        """The same of all hosts, for plans that come by dozens: who asks while that is being asked gets its answer.
+
+        They go on one in each turn of the event loop, so that heartbeats and answers are read between their plans.
+        """
+        if (question := (needs, self.agents())) not in self._asking:
+            self._asking[question] = asyncio.create_task(self.holdings(*question), name="holdings")
+            self._asking[question].add_done_callback(lambda _: self._asking.pop(question))
+        answers = await asyncio.shield(self._asking[question])
+        async with self._turn:
+            await asyncio.sleep(0)
+        return answers
 
     async def _holdings(self, host: str, needs: Needs) -> Holdings | None:
         try:

@@ -137,7 +137,7 @@ class StateView:
 
     def starting(self, prefix: str) -> dict[str, Mapping[str, Any]]:
         """Documents whose key starts with `prefix`, ordered by key."""
-        return {key: self.documents[key] for key in sorted(self.documents) if key.startswith(prefix)}
+        return {key: self.documents[key] for key in sorted(key for key in self.documents if key.startswith(prefix))}
 
     def values(self, prefix: str) -> list[Mapping[str, Any]]:
         """The same without their keys."""

@@ -1,0 +1,42 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Dozens of plans at once, as after the loss of a rack."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+from odyssey.model.holdings import Needs
+from odyssey.orchestrator.questions import Questions
+
+APP, DB = Needs(frozenset({"app:1"})), Needs(frozenset({"db:1"}))
+
+
+def hosts() -> tuple[Questions, AsyncMock]:
+    async def answer(_host: str, _method: str, params: Any, *_: object) -> Any:
+        return {"images": dict.fromkeys(params["images"], "sha256:" + "a" * 64)}
+
+    hub = Mock(call=AsyncMock(side_effect=answer), connected=lambda _: {"h1": 0.0, "h2": 0.0})
+    return Questions(hub, 1.0, lambda: "controller"), hub.call
+
+
+async def test_hosts_are_asked_once_for_all_who_need_the_same_at_that_time() -> None:
+    questions, call = hosts()
+    answers = await asyncio.gather(*map(questions.holdings_for_many, (APP, APP, DB, APP)))
+    assert [list(one["h2"].images) for one in answers] == [["app:1"], ["app:1"], ["db:1"], ["app:1"]]
+    assert call.await_count == 4
+    await questions.holdings_for_many(APP)
+    assert call.await_count == 6
+
+
+async def test_they_go_on_in_turn_also_if_the_first_has_left() -> None:
+    questions, _ = hosts()
+    first, *others = (asyncio.create_task(questions.holdings_for_many(APP)) for _ in range(5))
+    await asyncio.sleep(0)
+    first.cancel()
+    seen = set()
+    while not all(task.done() for task in others):
+        await asyncio.sleep(0)
+        seen.add(sum(task.done() for task in others))
+    assert seen >= {1, 2, 3, 4} and all(task.result() for task in others)
