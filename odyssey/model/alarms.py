@@ -117,7 +117,7 @@ def _hosts(sight: Sight) -> Iterator[Alarm]:
     for host in (*sight.inventory["hosts"], *sight.machines):
         told = sight.agents.get(host)
         cut = sight.cut(host)
-        if (host not in sight.connected or cut) and place_alarms.drained(sight, host) and not sight.nodes_on(host):
+        if (host not in sight.connected or cut) and place_alarms.resting(sight, host):
             continue  # somebody works on it
         if host not in sight.connected:
             alarm = _away(sight, host, cut=cut)

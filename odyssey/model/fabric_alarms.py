@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.naming import CONTROLLER, is_controller
+from odyssey.model.place_alarms import resting
 from odyssey.model.sight import Json, Sight, Silence, because, port_subject, shortened
 from rdmp.texts import named, plural
 
@@ -97,6 +98,8 @@ def ports(sight: Sight) -> Iterator[Alarm]:
             continue
         attached = port["attached"]
         if attached["kind"] == "switch" and attached["name"] in sight.unused:
+            continue
+        if attached["kind"] == "host" and attached["name"] not in sight.connected and resting(sight, attached["name"]):
             continue
         hangs = " ".join(str(attached[part]) for part in ("kind", "name", "at") if attached.get(part))
         why = "is down" if port.get("exists", True) else "does not exist in the switch"

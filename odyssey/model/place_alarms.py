@@ -27,11 +27,11 @@ class _Place:
         return f"{kind_of(self.name)}/{self.name}"
 
 
-def drained(sight: Sight, host: str) -> bool:
-    """Whether a host is drained, by itself or with its hypervisor, rack or site."""
+def resting(sight: Sight, host: str) -> bool:
+    """Whether a host may be off: it is empty, and drained by itself or with its hypervisor, rack or site."""
     metal = sight.machines.get(host, host)
     own = any(_draining(sight, host_document(one)) for one in (host, metal))
-    return own or _in_drained(sight, sight.inventory["hosts"].get(metal, {}))
+    return not sight.nodes_on(host) and (own or _in_drained(sight, sight.inventory["hosts"].get(metal, {})))
 
 
 def _draining(sight: Sight, document: str) -> bool:

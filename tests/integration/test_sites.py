@@ -133,3 +133,6 @@ async def test_a_drain_goes_on_after_a_restart_and_the_site_may_be_powered_off(t
     await use(two, "rack", "north/r2", "draining")
     await two.leave("h3", "h4")  # six of eight hosts are silent now, and nodes are moved all the same
     assert (await two.serve("useHost", "h1", {"Host": {"name": "h1", "use": "draining"}}))["state"] == "done"
+    await two.leave("h1")
+    two.members["controller"].down |= {"n1a:1", "n1b:1"}
+    assert not await alarms(two), "the ports of a drained host that is off are no fault"

@@ -140,7 +140,7 @@ class Drained(Sites):
             for verb in ("drain", "uncordon"):
                 await ctl("site", verb, "south", timeout=300)
             await self._spread(shop)
-            note((await shop.apply(_shop(keep="site"))).out)
+            await shop.apply(_shop(keep="site"))
             await _emptied(shop)
         return {**nothing_lost(shop, traffic), "rack drained in": round(took, 1)}
 
@@ -209,3 +209,33 @@ class Powerless(Sites):
         lost = round(max(0.0, traffic.lost_until - begun), 1)
         counts = {"sent": traffic.sent, "failed": traffic.failed}
         return {"whole after": round(whole - begun, 1), "lost for": lost, **counts}
+
+
+class Island(Sites):
+    """A rack has power, and no way to anybody."""
+
+    name = "sites-4"
+    title = "a rack loses all its cables as an update begins: that ends without it, and its old nodes stop later"
+    far = Powerless.far
+
+    async def happen(self, shop: Shop, note: Note) -> Mapping[str, Any]:
+        old = {one.id for one in await shop.world.containers(inspect=True) if one.host == HOST}
+        self._cables(shop.lab, up=False)
+        update = asyncio.create_task(shop.world.ctl("rollout", "restart", "shop/app", timeout=300))
+        begun = time.monotonic()
+        await _emptied(shop)
+        whole = time.monotonic() - begun
+        await update
+        await _only_alarms(shop, "rack/north/r3")
+        shop.check(old <= {one.id for one in await shop.world.containers(inspect=True)}, "it is no island")
+        self._cables(shop.lab, up=True)
+        await _whole_again(shop)
+        shop.check(not old & {one.id for one in await shop.world.containers(inspect=True)}, "an old node runs on")
+        async with shop.traffic() as traffic:
+            await asyncio.sleep(5)
+        return {**nothing_lost(shop, traffic), "whole after": round(whole, 1)}
+
+    def _cables(self, lab: Lab, *, up: bool) -> None:
+        _management(lab, up=up)
+        for end in (topology.trunk(lab.settings).b, topology.attachment(lab.settings, HOST, 0).b):
+            netns.set_link(end, up=up)
