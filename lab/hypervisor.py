@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from lab import netns, processes, topology
+from lab.engines import WEIGHTS
 from lab.netns import Cable, End
 from lab.processes import Process
 from lab.settings import Settings
@@ -127,6 +128,10 @@ class Hypervisor(Libvirtd):
     def up(self) -> None:
         """With a second cable to the management network, so that the host's own stays as it is."""
         super().up()
+        for place, _, _ in WEIGHTS:  # machines weigh as the host's containers do, or none boots in time beside tests
+            if (place / self._netns / "cgroup.procs").exists():
+                (group := place / self._netns / "machines").mkdir(exist_ok=True)
+                (group / "cgroup.procs").write_text(str(self.pid()), encoding="ascii")
         management, state = self._settings.netns("mgmt"), self._settings.directory / "dhcp"
         cable = Cable(End(self._netns, "mgmt1"), End(management, f"v-{self.host}"), offload=True)
         netns.connect(cable)

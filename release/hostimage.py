@@ -30,10 +30,10 @@ CACHED = 4
 """Images that the cache keeps."""
 STEP_TIMEOUT = 600.0
 """Seconds for one step over the whole file system: 10 on an idle machine."""
-# Under software emulation the kernel would distrust its quickest clock, and ask a device for the time at each call.
+# Under software emulation the kernel would distrust its quickest clock, and on a busy hypervisor its timer.
 _GRUB = """\
 set root=(hd0,msdos1)
-linux /vmlinuz root=/dev/vda1 rw console=ttyS0,115200 quiet systemd.show_status=error panic=10 tsc=reliable
+linux /vmlinuz root=/dev/vda1 rw console=ttyS0,115200 quiet panic=10 tsc=reliable no_timer_check
 initrd /initrd.img
 boot
 """
@@ -47,6 +47,8 @@ grub-mkimage --format=i386-pc --prefix=/boot --config=/tmp/grub.cfg --output=/tm
 systemctl enable systemd-networkd odyssey-agent
 # Nobody can sign in at the console, and a machine is replaced, not upgraded.
 systemctl mask getty.target serial-getty@ttyS0.service apt-daily.timer apt-daily-upgrade.timer e2scrub_reap.service
+# Each of these costs seconds under software emulation. Docker loads its profile of AppArmor by itself.
+systemctl mask modprobe@.service systemd-binfmt.service systemd-pstore.service apparmor.service
 systemctl set-default multi-user.target
 # What tells of the machine that built it, or would be the same in all that boot it.
 rm -f /etc/hostname /etc/ssh/ssh_host_* /var/lib/dbus/machine-id /var/lib/systemd/random-seed
