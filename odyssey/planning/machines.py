@@ -54,7 +54,7 @@ class Hypervisors:
         able = [host.name for host in hosts if host.name not in reasons]
         if not able:
             need = f"a machine of {pool.shape.cpus} cpus and {pool.shape.memory} MiB"
-            told = "; ".join(f"{host}: {reason}" for host, reason in reasons.items())
+            told = "; ".join(f"{host}: {reason}" for host, reason in reasons.items()) or "there is no hypervisor"
             raise PlanRefused(fault(f"$.pools.{pool.name}", need, f"a hypervisor that can take it; {told}"))
         within = min(able, key=lambda name: ([crowd[one] for one in self._places(name)], self.rooms[name].used(), name))
         names = (f"{within}-{pool.name}{number}" for number in itertools.count(1))

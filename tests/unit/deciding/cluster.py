@@ -9,6 +9,8 @@ from dataclasses import dataclass, field, replace
 from odyssey.deciding.canary import Answers
 from odyssey.deciding.decide import Decisions, decide
 from odyssey.deciding.outlook import NodeSeen, Outlook, Tries
+from odyssey.deciding.pools import Need, tend
+from odyssey.model.sight import NO_ROOM
 from odyssey.planning.documents import reachable, told
 from odyssey.planning.goals import StartGoal
 from odyssey.planning.steps import PlanRefused
@@ -36,6 +38,7 @@ class Cluster:
     held: dict[str, float] = field(default_factory=dict)
     begun: dict[str, tuple[object, float]] = field(default_factory=dict)
     """By network, its rollout, and when that was seen first."""
+    needs: dict[str, Need] = field(default_factory=dict)
     least: int = 1000
     most: int = 0
     """Admitted nodes of shop/app, over all moments."""
@@ -60,7 +63,8 @@ class Cluster:
         )  # fmt: skip
 
     def step(self) -> Decisions:
-        found = decide(self.look())
+        outlook = self.look()
+        found, self.needs = tend(outlook, decide(outlook), self.needs)
         self.held |= dict.fromkeys(found.held, self.now)
         for decision in found.goals:
             if isinstance(goal := decision.goal, StartGoal) and self.breaks(goal):
@@ -73,7 +77,7 @@ class Cluster:
                 self.world.reach(goal)
             except PlanRefused as refused:
                 assert isinstance(goal, StartGoal), refused
-                self.refused[f"{goal.platform}/{goal.network}/{goal.revision}"] = Tries(1, self.now, "no room")
+                self.refused[f"{goal.platform}/{goal.network}/{goal.revision}"] = Tries(1, self.now, NO_ROOM)
                 continue
             check(self.world)
             self.since |= {name: self.now for name, _ in set(self.world.state.nodes.items()) - before}

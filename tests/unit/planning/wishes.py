@@ -72,3 +72,7 @@ def remove_volumes(names: tuple[str, ...], platform: str | None = None) -> Wish:
 
 def move_volume(platform: str, network: str, name: str, host: str) -> Wish:
     return _node("moveVolume", platform, network, name=name, host=host)
+
+
+def scale_pool(name: str, count: int | None, **more: Any) -> Wish:
+    return _wish("scalePool", {"Pool": {"name": name, **({} if count is None else {"count": count}), **more}})

@@ -221,6 +221,20 @@ class World:
         for event in step.events:
             schemas.check("event", event)
         self.state = self.state.folded(step.changes)
+        for name in (key.removeprefix("machine/") for key in step.changes if key.startswith("machine/")):
+            self._follow(name)
+
+    def _follow(self, machine: str) -> None:
+        """A machine that was made has joined, and has no image; one that has gone takes its containers along."""
+        state = self.state
+        if machine not in state.machines:
+            self.containers.pop(machine, None)
+            self.avoid.pop(machine, None)
+            self.state = replace(state, present=state.present - {machine})
+        elif machine not in self.containers:
+            self.containers[machine] = set()
+            holdings = {**state.holdings, machine: Holdings(volumes={}, versions={})}
+            self.state = replace(state, present=state.present | {machine}, holdings=holdings)
 
     def _prepare(self, name: str, operation: Mapping[str, Any]) -> None:
         if name == CONTROLLER:
@@ -245,6 +259,8 @@ class World:
             return
         if stage == "prefer":
             self.avoid[name] = work["avoid"]
+            return
+        if "machine" in work:
             return
         here = self.containers.setdefault(name, set())
         for node, file in work.get("files", {}).items():

@@ -1,0 +1,361 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Machines come and go as nodes do: what is refused, what is decided, and what a plan waits for."""
+
+from __future__ import annotations
+
+import random
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from odyssey.deciding.decide import decide
+from odyssey.deciding.outlook import Tries
+from odyssey.deciding.pools import tend
+from odyssey.model.holdings import Holdings
+from odyssey.model.roster import Roster
+from odyssey.planning.documents import whole_intent
+from odyssey.planning.goals import CountGoal, HostGoal, LoseHostGoal, MakeMachineGoal, RemoveMachineGoal, plan
+from odyssey.planning.secrets import uses
+from odyssey.planning.steps import PlanOptions, PlanRefused, WatchStep
+from odyssey.planning.watching import stands
+from odyssey.settling.members import Member
+from tests.unit.deciding.cluster import Cluster
+from tests.unit.planning import wishes
+from tests.unit.planning.test_settling import members, settled
+from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, refusal, snapshot, titles
+
+POOL = {"image": "/images/host-1.qcow2", "cpus": 2, "memoryMiB": 2048, "diskGiB": 8}
+INSIDE = {"placement": {"labels": {"pool": "vm"}}}
+COUNT = "$.data[0].System.Pool.count"
+
+
+def pooled(hypervisors: tuple[str, ...] = ("h3",), document: Json | None = None, **pool: Any) -> Json:
+    """Each hypervisor holds three machines and no node, and each machine has room for four nodes."""
+    document = document or inventory()
+    for name in hypervisors:
+        document["hosts"][name]["machines"] = 3
+        document["hosts"][name]["capacity"]["nodes"] = 0
+    return {**document, "pools": {"vm": POOL | pool}}
+
+
+def cluster_of(document: Json, **networks: Json) -> Cluster:
+    start = snapshot({"inventory": document})
+    holdings = {host: replace(held, exchange="192.0.2.1:7422") for host, held in start.holdings.items()}
+    cluster = Cluster(World(replace(start, holdings=holdings)))
+    cluster.settle()
+    if networks:
+        cluster.world.wish(wishes.apply_platform(platform(networks)))
+    return cluster
+
+
+def scaled(cluster: Cluster, count: int, **more: Any) -> None:
+    cluster.world.state = replace(cluster.world.state, time=cluster.now)
+    cluster.world.wish(wishes.scale_pool("vm", count, **more))
+    cluster.settle()
+
+
+def hosts_of(cluster: Cluster, name: str = "app") -> list[str]:
+    return sorted(node.host for node in cluster.world.state.admitted(f"shop/{name}"))
+
+
+def away(cluster: Cluster, *hosts: str) -> None:
+    cluster.world.state = replace(cluster.world.state, present=cluster.world.state.present - set(hosts))
+
+
+def waits(cluster: Cluster) -> str:
+    (roster,) = Roster.all(cluster.world.state)
+    return cluster.go(1).waits.get(roster.subject, "")
+
+
+def test_to_the_fabric_a_node_in_a_machine_stands_on_the_hypervisor() -> None:
+    cluster = cluster_of(pooled(count=2), app=network(1, count=2, **INSIDE))
+    state = cluster.world.state
+    assert hosts_of(cluster) == ["h3-vm1", "h3-vm2"]
+    intent = whole_intent(state)
+    assert sorted(intent["inventory"]["hosts"]) == ["h1", "h2", "h3"]
+    assert (intent["binding/shop-app-1"]["host"], intent["binding/shop-app-1"]["machine"]) == ("h3", "h3-vm1")
+    assert state.inventory is not None
+    host = state.inventory.hosts["h3-vm1"]
+    assert (host.nics, host.labels, host.capacity.memory) == (("nic0", "nic1"), {"zone": "z3", "pool": "vm"}, 1664)
+
+
+def test_machines_spread_over_hypervisors_and_so_do_nodes() -> None:
+    cluster = cluster_of(pooled(("h2", "h3"), count=3), app=network(1, count=2, **INSIDE))
+    assert sorted(cluster.world.state.machines) == ["h2-vm1", "h2-vm2", "h3-vm1"]
+    assert hosts_of(cluster) == ["h2-vm1", "h3-vm1"]
+
+
+def test_nodes_that_talk_share_no_hypervisor_where_switches_do_not_reflect() -> None:
+    cluster = cluster_of(pooled(document=inventory(reflects="no"), count=2))
+    both = platform({"app": network(1, dependsOn={"db": opening(5)}, **INSIDE), "db": network(2, **INSIDE)})
+    assert "holds nodes that it may talk to" in str(refusal(cluster.world, wishes.apply_platform(both)))
+
+
+def test_a_machine_takes_of_the_capacity_of_its_hypervisor() -> None:
+    document = pooled(count=3)
+    document["hosts"]["h3"]["capacity"]["nodes"] = 50
+    on_h3 = platform({"app": network(1, placement={"labels": {"zone": "z3"}}, resources={"cpus": 3, "memoryMiB": 64})})
+    assert "h3: 2 of 8 cpus free" in str(refusal(cluster_of(document).world, wishes.apply_platform(on_h3)))
+
+
+def test_more_machines_than_fit_are_refused_with_the_numbers() -> None:
+    world = cluster_of(pooled()).world
+    assert "at most 3 machines" in (told := refusal(world, wishes.scale_pool("vm", 4))[COUNT]) and "3 of 3" in told
+    assert "a pool of the inventory: vm" in str(refusal(world, wishes.scale_pool("wm", 1)))
+    assert "without a hold" in str(refusal(world, wishes.scale_pool("vm", 1, hold=60)))
+
+
+def test_nodes_go_elsewhere_before_their_machine_does() -> None:
+    cluster = cluster_of(pooled(count=2), app=network(1, count=4))
+    assert hosts_of(cluster) == ["h1", "h2", "h3-vm1", "h3-vm2"]
+    scaled(cluster, 0)
+    assert not cluster.world.state.machines and set(hosts_of(cluster)) == {"h1", "h2"} and cluster.least == 4
+
+
+def test_the_machine_with_the_fewest_nodes_goes_and_none_with_a_volume() -> None:
+    cluster = cluster_of(pooled(count=1), db=network(2, stateful={"volume": "/data"}, **INSIDE))
+    scaled(cluster, 2)
+    cluster.world.wish(wishes.add_network("shop", "app", network(1, count=4, **INSIDE)))
+    scaled(cluster, 3)
+    scaled(cluster, 2)
+    assert sorted(cluster.world.state.machines) == ["h3-vm1", "h3-vm2"]
+    assert "volumes lie on h3-vm1 (shop-db-1)" in refusal(cluster.world, wishes.scale_pool("vm", 0))[COUNT]
+
+
+def test_a_drain_that_finds_no_room_waits_and_is_taken_back() -> None:
+    cluster = cluster_of(pooled(count=1), app=network(1, count=2, **INSIDE))
+    cluster.world.wish(wishes.scale_pool("vm", 0))
+    found = cluster.go(3)
+    (standing,) = stands(cluster.world.state, WatchStep(pools=("vm",)), found.waits)
+    assert not standing.over and "2 nodes left" in standing.text
+    scaled(cluster, 1)
+    assert hosts_of(cluster) == ["h3-vm1"] * 2 and not cluster.world.state.machines["h3-vm1"].leaving
+
+
+def test_a_machine_stays_while_its_agent_still_keeps_a_node() -> None:
+    cluster = cluster_of(pooled(count=1))
+    cluster.world.wish(wishes.scale_pool("vm", 0))
+    cluster.go(1)
+    for busy, goals in ((frozenset({"h3-vm1"}), []), (frozenset[str](), [RemoveMachineGoal("h3-vm1")])):
+        outlook = replace(cluster.look(), busy=busy)
+        assert [one.goal for one in tend(outlook, decide(outlook), {})[0].goals] == goals
+
+
+def test_a_machine_that_boots_is_given_up_when_nobody_wants_it() -> None:
+    cluster = cluster_of(pooled())
+    booting = {"machine/h3-vm1": {"machine": "h3-vm1", "pool": "vm", "within": "h3", **POOL}}
+    outlook = cluster.look()
+    outlook = replace(outlook, state=outlook.state.expecting(booting))
+    assert tend(outlook, decide(outlook), {})[0].give_up == {"machine/h3-vm1": "pool vm wants 0 machines"}
+
+
+def test_a_hypervisor_where_a_machine_failed_is_left_alone_for_a_while() -> None:
+    cluster = cluster_of(pooled(("h2", "h3")))
+    cluster.world.wish(wishes.scale_pool("vm", 1))
+    (roster,) = Roster.all(cluster.world.state)
+    cluster.tries = {f"{roster.subject}/{host}": Tries(1, cluster.now, "no image") for host in ("h2", "h3")}
+    assert "h2: no image (tried again after 30 s); h3: no image" in waits(cluster)
+    del cluster.tries[f"{roster.subject}/h3"]
+    cluster.settle()
+    assert list(cluster.world.state.machines) == ["h3-vm1"]
+
+
+def test_another_image_replaces_the_machines_one_after_the_other() -> None:
+    cluster = cluster_of(pooled(count=2), app=network(1, count=4, **INSIDE))
+    cluster.world.wish(wishes.set_inventory(pooled(count=2, image="/images/host-2.qcow2")))
+    cluster.settle()
+    assert [one.shape.image for one in cluster.world.state.machines.values()] == ["/images/host-2.qcow2"] * 2
+    assert cluster.least == 4 and len(hosts_of(cluster)) == 4
+
+
+def test_without_room_for_one_more_the_old_machines_stay_and_that_is_told() -> None:
+    cluster = cluster_of(pooled(count=3))
+    cluster.world.wish(wishes.set_inventory(pooled(count=3, diskGiB=9)))
+    assert "another image or size by now, and none can be made; h3: holds 3 of 3 machines" in waits(cluster)
+
+
+def test_the_count_of_the_inventory_counts_only_when_it_changes() -> None:
+    cluster = cluster_of(pooled(count=1))
+    scaled(cluster, 2)
+    for count, machines in ((1, 2), (3, 3)):
+        cluster.world.wish(wishes.set_inventory(pooled(count=count, labels={"tenant": "a"})))
+        cluster.settle()
+        assert len(cluster.world.state.machines) == machines
+
+
+@pytest.mark.parametrize(
+    ("change", "path", "words"),
+    [
+        (lambda one: one.pop("pools"), "$.pools.vm", "pool scale vm 0"),
+        (lambda one: one["hosts"].pop("h3"), "$.hosts.h3", "holds h3-vm1"),
+        (lambda one: one["hosts"]["h3"]["attachments"].pop(), "$.hosts.h3.attachments", "on which h3-vm1 hangs"),
+        (lambda one: one["hosts"].update({"h3-vm1": one["hosts"].pop("h2")}), "$.hosts.h3-vm1", "a machine has"),
+        (lambda one: one["fabric"].update(mtu=9000), "$.fabric.mtu", "made with it"),
+        (lambda one: one["pools"].update(b=POOL | {"cpus": 9}), "$.pools.b", "have room for 0"),
+        (lambda one: one["pools"].update(b=POOL | {"placement": {"labels": {"a": "b"}}}), "$.pools.b", "a hypervisor"),
+        (lambda one: one["pools"].update({"b" * 28: POOL}), f"$.pools.{'b' * 28}", "shorter names"),
+        (lambda one: one["pools"]["vm"].update(labels={"site": "a"}), "$.pools.vm.labels.site", "by themselves"),
+        (lambda one: one["pools"]["vm"].update(scale={"min": 3, "max": 2}), "$.pools.vm.scale.min", "at most"),
+        (lambda one: one["pools"]["vm"].update(scale={"min": 2, "max": 2}), "$.pools.vm.count", "from scale.min"),
+    ],
+)
+def test_an_inventory_is_refused_that_machines_cannot_stand_on(change: Any, path: str, words: str) -> None:
+    document = pooled(count=1)
+    world = cluster_of(pooled(count=1)).world
+    change(document)
+    assert words in refusal(world, wishes.set_inventory(document))[path]
+
+
+def test_a_drained_hypervisor_is_emptied_and_its_machines_go_to_another_one() -> None:
+    cluster = cluster_of(pooled(("h2", "h3"), count=1), app=network(1, count=2, **INSIDE))
+    assert titles(cluster.world.reach(HostGoal("h2", "draining")).steps)[-1] == "empty host h2"
+    cluster.go(30)
+    assert hosts_of(cluster) == ["h3-vm1"] * 2 and list(cluster.world.state.machines) == ["h3-vm1"]
+
+
+def test_others_take_the_place_of_the_machines_of_a_lost_hypervisor_until_it_is_back() -> None:
+    cluster = cluster_of(pooled(("h2", "h3"), count=1), app=network(1, count=2, **INSIDE))
+    present = cluster.world.state.present
+    away(cluster, "h2", "h2-vm1")
+    cluster.lost = {"h2-vm1": "it is lost"}
+    cluster.go(30)
+    assert hosts_of(cluster) == ["h3-vm1"] * 2
+    cluster.lost, cluster.world.state = {}, replace(cluster.world.state, present=cluster.world.state.present | present)
+    cluster.settle()
+    assert list(cluster.world.state.machines) == ["h3-vm1"]
+
+
+def test_a_hypervisor_is_given_up_with_its_machines_and_a_machine_is_made_anew() -> None:
+    cluster = cluster_of(pooled(count=2), app=network(1, count=4))
+    away(cluster, "h3-vm1")
+    made = cluster.world.reach(LoseHostGoal("h3-vm1"))
+    assert titles(made.steps)[1:] == ["remove machine h3-vm1"] and not cluster.world.state.fenced
+    cluster.settle()
+    assert len(cluster.world.state.machines) == 2
+    away(cluster, "h3", "h3-vm1")
+    with pytest.raises(PlanRefused, match="h3-vm2 answers"):
+        plan(cluster.world.state, LoseHostGoal("h3"))
+    away(cluster, "h3-vm2")
+    cluster.world.reach(LoseHostGoal("h3"))
+    assert "none can be made; there is no hypervisor" in waits(cluster)
+    cluster.settle()
+    assert not cluster.world.state.machines and len(hosts_of(cluster)) == 4
+
+
+def test_a_machine_leaves_a_switch_with_its_hypervisor_and_may_go_meanwhile() -> None:
+    cluster = cluster_of(pooled(count=1))
+    cluster.world.wish(wishes.set_maintenance("sw2", True))
+    assert cluster.world.avoid["h3-vm1"] == ["nic1"]
+    scaled(cluster, 0)
+    cluster.world.wish(wishes.set_maintenance("sw2", False))
+    assert not cluster.world.state.maintenance
+
+
+def test_no_machine_is_begun_while_somebody_changes_the_inventory() -> None:
+    state = replace(cluster_of(pooled()).world.state, reserved=frozenset({"inventory"}))
+    goal = MakeMachineGoal({"machine": "h3-vm1", "pool": "vm", "within": "h3", **POOL}, "")
+    assert "inventory" in plan(state, goal).locks
+
+
+def test_the_hypervisor_keeps_the_secrets_that_machines_may_need() -> None:
+    cluster = cluster_of(pooled(), app=network(1, count=0, secrets={"key": "/run/secrets/key"}, **INSIDE))
+    assert uses(cluster.world.state)["shop/key"].hosts == {"h3"}
+
+
+# Scaling by itself
+
+
+def automatic(count: int = 1) -> Cluster:
+    scale = {"max": 3, "upAfter": 2, "downAfter": 60}
+    return cluster_of(pooled(count=1, scale=scale), app=network(1, count=count, most=20, **INSIDE))
+
+
+def want(cluster: Cluster, count: int) -> None:
+    cluster.world.reach(CountGoal("shop", "app", count, cluster.world.state.networks["shop/app"].count, "load"))
+
+
+def test_a_pool_grows_by_as_many_machines_as_nodes_need_and_shrinks_when_they_are_empty() -> None:
+    cluster = automatic()
+    want(cluster, 9)
+    cluster.go(2)
+    assert len(cluster.world.state.machines) == 1, "not before upAfter"
+    cluster.go(30)
+    assert len(hosts_of(cluster)) == 9
+    assert [line for line in cluster.story if line.startswith("pool")] == ["pool vm: 3 machines for 5 nodes without room"]
+    want(cluster, 0)
+    cluster.go(55)
+    assert len(cluster.world.state.machines) == 3, "not before downAfter"
+    cluster.go(30)
+    assert not cluster.world.state.machines
+
+
+def test_a_pool_does_not_grow_for_what_no_machine_would_mend() -> None:
+    cluster = automatic()
+    state = cluster.world.state
+    lacking = {host: Holdings(secrets={}) for host in state.holdings}
+    cluster.world.state = replace(state, holdings=lacking)
+    want(cluster, 3)
+    cluster.go(60)
+    assert len(cluster.world.state.machines) == 1
+
+
+def test_a_count_that_somebody_has_set_is_held() -> None:
+    cluster = automatic()
+    assert "0 to 3 machines" in refusal(cluster.world, wishes.scale_pool("vm", 4))[COUNT]
+    scaled(cluster, 3)
+    cluster.go(50, 10)
+    assert len(cluster.world.state.machines) == 3
+    cluster.go(30, 10)
+    assert len(cluster.world.state.machines) == 1
+
+
+def test_a_call_that_finds_no_room_first_waits_for_the_fewest_machines() -> None:
+    state = automatic().world.state
+    made = plan(state, wishes.scale_network("shop", "app", 6).goal(state), PlanOptions(grow=True))
+    ahead = made.ahead()
+    assert ahead is not None and titles(ahead.steps) == ["scale pool vm to 2", "wait for the machines of vm"]
+    assert ahead.locks == {"pool/vm"} and any("on h3-vm2" in change.detail for change in made.changes)
+    with pytest.raises(PlanRefused, match="a host that can take it"):
+        plan(state, wishes.scale_network("shop", "app", 13).goal(state), PlanOptions(grow=True))
+
+
+# Whatever happens
+
+
+def journals(world: World) -> dict[str, Member]:
+    found = members(world)
+    for name, machine in world.state.machines.items():
+        held = {f"machine/{name}": {"spec": machine.document(), "tx": ""}}
+        found[machine.within] = Member({**found[machine.within].documents, **held})
+    return found
+
+
+@pytest.mark.parametrize("known", [True, False])
+def test_a_restored_store_learns_of_machines_from_their_hypervisors(known: bool) -> None:
+    cluster = cluster_of(pooled(), app=network(1, count=1))
+    old = cluster.world.state if known else cluster.world.state.folded({"inventory": inventory()})
+    scaled(cluster, 2)
+    cluster.world.wish(wishes.scale_network("shop", "app", 4))
+    state, found = settled(old, journals(cluster.world))
+    assert whole_intent(state) == whole_intent(cluster.world.state) and state.machines == cluster.world.state.machines
+    assert [roster.reached for roster in Roster.all(state)] == [True] * known and not state.fenced
+    assert known or any("pool vm" in note for note in found.notes)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_every_history_ends_with_the_machines_and_nodes_that_are_wanted(seed: int) -> None:
+    dice, cluster = random.Random(seed), cluster_of(pooled(("h2", "h3")), app=network(1, count=2))
+    for _ in range(12):
+        wish = dice.choice([
+            wishes.scale_pool("vm", dice.randint(0, 4)), wishes.scale_network("shop", "app", dice.randint(1, 8)),
+            wishes.set_inventory(pooled(("h2", "h3"), diskGiB=dice.randint(8, 9))),
+        ])  # fmt: skip
+        with suppress(PlanRefused):
+            cluster.world.wish(wish)
+        cluster.go(dice.randint(0, 6))
+    cluster.go(120, 5)
+    (roster,) = Roster.all(cluster.world.state)
+    assert roster.reached and not any(map(roster.outdated, roster.machines))
+    assert len(hosts_of(cluster)) == cluster.world.state.networks["shop/app"].count
