@@ -218,15 +218,21 @@ class Orchestra:
 
     async def join(self, *names: str) -> None:
         for name in names or tuple(self.members):
-            role = reserved_role(name) or "agent"
             folder = self.folder / "members" / name
-            self.authority.issue(role, name, folder)
-            files = TlsFiles(folder / "cert.pem", folder / "key.pem", folder / "ca.pem")
-            endpoint = Endpoint.parse(f"tls:127.0.0.1:{self.port}")
-            journal, limits = folder / "journal.db", Limits(**RDMP)
-            runner = ParticipantRunner(self.members[name], journal, files.identity(), [endpoint], files, limits)
-            self._runners[name] = runner, asyncio.create_task(runner.run())
-            await asyncio.wait_for(runner.connected(), 5)
+            self.authority.issue(reserved_role(name) or "agent", name, folder)
+            await self.connect(name, folder)
+
+    async def connect(self, name: str, folder: Path) -> None:
+        """Let a member take part that has its certificate in `folder`."""
+        files = TlsFiles(folder / "cert.pem", folder / "key.pem", folder / "ca.pem")
+        endpoint = Endpoint.parse(f"tls:127.0.0.1:{self.port}")
+        journal, limits = folder / "journal.db", Limits(**RDMP)
+        runner = ParticipantRunner(self.members[name], journal, files.identity(), [endpoint], files, limits)
+        self._runners[name] = runner, asyncio.create_task(runner.run())
+        await asyncio.wait_for(runner.connected(), 5)
+
+    def runner(self, name: str) -> ParticipantRunner:
+        return self._runners[name][0]
 
     async def leave(self, *names: str) -> None:
         for name in names or tuple(self._runners):

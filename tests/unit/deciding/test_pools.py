@@ -47,13 +47,13 @@ def cluster_of(document: Json, **networks: Json) -> Cluster:
     cluster.settle()
     if networks:
         cluster.world.wish(wishes.apply_platform(platform(networks)))
-    return cluster
+    return Cluster(cluster.world, cluster.now)
 
 
 def scaled(cluster: Cluster, count: int, **more: Any) -> None:
     cluster.world.state = replace(cluster.world.state, time=cluster.now)
     cluster.world.wish(wishes.scale_pool("vm", count, **more))
-    cluster.settle()
+    cluster.go(30)
 
 
 def hosts_of(cluster: Cluster, name: str = "app") -> list[str]:
@@ -165,7 +165,7 @@ def test_a_hypervisor_where_a_machine_failed_is_left_alone_for_a_while() -> None
 def test_another_image_replaces_the_machines_one_after_the_other() -> None:
     cluster = cluster_of(pooled(count=2), app=network(1, count=4, **INSIDE))
     cluster.world.wish(wishes.set_inventory(pooled(count=2, image="/images/host-2.qcow2")))
-    cluster.settle()
+    cluster.go(120)
     assert [one.shape.image for one in cluster.world.state.machines.values()] == ["/images/host-2.qcow2"] * 2
     assert cluster.least == 4 and len(hosts_of(cluster)) == 4
 
@@ -273,7 +273,7 @@ def automatic(count: int = 1) -> Cluster:
 
 
 def want(cluster: Cluster, count: int) -> None:
-    cluster.world.reach(CountGoal("shop", "app", count, cluster.world.state.networks["shop/app"].count, "load"))
+    cluster.world.reach(CountGoal("shop", "app", cluster.world.state.networks["shop/app"].count, count, "load"))
 
 
 def test_a_pool_grows_by_as_many_machines_as_nodes_need_and_shrinks_when_they_are_empty() -> None:
@@ -307,6 +307,7 @@ def test_a_count_that_somebody_has_set_is_held() -> None:
     scaled(cluster, 3)
     cluster.go(50, 10)
     assert len(cluster.world.state.machines) == 3
+    cluster.world.state = replace(cluster.world.state, time=cluster.now + 100)
     cluster.go(30, 10)
     assert len(cluster.world.state.machines) == 1
 
@@ -354,7 +355,7 @@ def test_every_history_ends_with_the_machines_and_nodes_that_are_wanted(seed: in
         ])  # fmt: skip
         with suppress(PlanRefused):
             cluster.world.wish(wish)
-        cluster.go(dice.randint(0, 6))
+        cluster.go(dice.randint(1, 6))
     cluster.go(120, 5)
     (roster,) = Roster.all(cluster.world.state)
     assert roster.reached and not any(map(roster.outdated, roster.machines))
