@@ -108,9 +108,11 @@ class Lab:
 
     def hypervisor_up(self, host: str = hypervisor.HOST, progress: Progress = silent) -> Path:
         """Let a host of the running lab run machines, until the lab goes down; returns the image for pools."""
-        image, one = hypervisor.host_image(self.settings, ROOT, progress), self.hypervisors[host]
-        agent = f"agent-{host}"
+        built, one = hypervisor.host_image(self.settings, ROOT, progress), self.hypervisors[host]
+        agent, image = f"agent-{host}", self.settings.directory / "host.qcow2"  # a name that an inventory can keep
         with claim.locked(self.settings):
+            image.unlink(missing_ok=True)
+            image.symlink_to(built)
             one.up()
             before = bootstrap.config_file(self.settings, agent).read_bytes()
             bootstrap.prepare(self.settings)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import permutations
@@ -82,8 +82,10 @@ async def check(
     )
 
 
-async def connect_declared(stations: Sequence[Station], rules: Sequence[Rule]) -> tuple[tuple[str, ...], int]:
-    """Connect over every declared TCP path; returns what failed and how many succeeded."""
+async def connect_declared(
+    stations: Sequence[Station], rules: Sequence[Rule], but: Container[Station] = ()
+) -> tuple[tuple[str, ...], int]:
+    """Connect over every declared TCP path `but` from some stations; returns what failed and how many succeeded."""
 
     async def attempt(source: Station, target: Station, port: int) -> str | None:
         try:
@@ -94,7 +96,7 @@ async def connect_declared(stations: Sequence[Station], rules: Sequence[Rule]) -
 
     paths = [
         (source, target, rule.port)
-        for source, target in _apart(stations)
+        for source, target in _apart(stations, but)
         for rule in rules
         if rule.protocol == "tcp" and matrix.declared(source, target, "tcp", rule.port, [rule])
     ]
@@ -104,9 +106,10 @@ async def connect_declared(stations: Sequence[Station], rules: Sequence[Rule]) -
     return failed, len(paths) - len(failed)
 
 
-def _apart(stations: Sequence[Station]) -> Iterator[tuple[Station, Station]]:
+def _apart(stations: Sequence[Station], but: Container[Station]) -> Iterator[tuple[Station, Station]]:
     """All pairs whose packets have to pass the fabric: not two addresses behind one border."""
-    return ((one, other) for one, other in permutations(stations, 2) if one.namespace != other.namespace)
+    pairs = permutations(stations, 2)
+    return ((one, other) for one, other in pairs if one.namespace != other.namespace and one not in but)
 
 
 @contextmanager
@@ -128,7 +131,9 @@ def _answering(stations: Sequence[Station], rules: Sequence[Rule]) -> Iterator[N
         yield
 
 
-async def connect_undeclared(stations: Sequence[Station], rules: Sequence[Rule]) -> tuple[int, tuple[Leak, ...]]:
+async def connect_undeclared(
+    stations: Sequence[Station], rules: Sequence[Rule], but: Container[Station] = ()
+) -> tuple[int, tuple[Leak, ...]]:
     """Try every service port of every station that the source may not reach; returns how many, and what answered.
 
     A refusal is a leak too: the connection request arrived.
@@ -147,7 +152,7 @@ async def connect_undeclared(stations: Sequence[Station], rules: Sequence[Rule])
     services = {(rule.target, rule.port) for rule in rules if rule.protocol == "tcp"}
     paths = [
         (source, target, port)
-        for source, target in _apart(stations)
+        for source, target in _apart(stations, but)
         for network, port in sorted(services)
         if network == target.network and not matrix.declared(source, target, "tcp", port, rules)
     ]

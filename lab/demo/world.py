@@ -142,6 +142,8 @@ class World:
         client = self.edge()
         found = [client, *(replace(client, name=one, address=one) for one in (MAIL_SERVER, RESOLVER))]
         for node in await self._nodes_of(self.platform, *self.others):
+            if "within" in node:  # its namespace lies in a virtual machine
+                continue
             sandbox = sandboxes.get(node["node"])
             if sandbox is None or not sandbox.pid:
                 raise WorldError(f"node {node['node']} is recorded on {node['host']} and has no running sandbox there")

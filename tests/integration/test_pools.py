@@ -22,7 +22,7 @@ from rdmp.rpc import RpcError
 from tests.integration.orchestra import INVENTORY, Json, Orchestra, Recorder
 from tests.ports import free_port
 from tests.unit.planning.worlds import network, platform
-from tests.waiting import until
+from tests.waiting import PATIENCE, until
 
 POOL = {"image": "/images/host-1.qcow2", "cpus": 1, "memoryMiB": 1024, "diskGiB": 8}
 
@@ -39,7 +39,7 @@ class Hypervisor(Recorder):
     sent: int = 0
 
     async def ask(self, method: str, machine: str) -> Json:
-        answer: Json = await self.whole.runner(self.name).call(method, {"machine": machine})
+        answer: Json = await self.whole.runner(self.name).call(method, {"machine": machine}, PATIENCE)
         return answer
 
     async def prepare(self, tx: Transaction) -> Effect:
@@ -140,11 +140,11 @@ async def test_a_token_is_for_the_hypervisor_alone_and_once_and_stands_in_no_rec
     hypervisor = whole.members["h3"]
     hypervisor.gates["boot"] = asyncio.Event()
     scaling = asyncio.create_task(scale(whole, 1, "up"))
-    await hypervisor.reached.wait()
+    await asyncio.wait_for(hypervisor.reached.wait(), PATIENCE)
     assert "h3-vm1" not in {one["host"] for one in (await whole.ask("host.list"))["hosts"]}
     for asker, machine in (("h1", "h3-vm1"), ("h3", "h3-vm2"), ("h3", "h1")):
         with pytest.raises(RpcError, match="is not making"):
-            await whole.runner(asker).call("machine.token", {"machine": machine})
+            await whole.runner(asker).call("machine.token", {"machine": machine}, PATIENCE)
     hypervisor.gates["boot"].set()
     await scaling
     with pytest.raises(RpcError, match="is not making"):
@@ -173,7 +173,7 @@ async def test_a_restart_of_odysseyd_in_the_middle_of_a_boot_leaves_one_machine(
     hypervisor = whole.members["h3"]
     hypervisor.gates["boot"] = asyncio.Event()
     await whole.serve("setInventory", "one", {"document": inventory(count=1)})
-    await hypervisor.reached.wait()
+    await asyncio.wait_for(hypervisor.reached.wait(), PATIENCE)
     await whole.stop()
     hypervisor.gates.clear()
     await whole.start()
@@ -200,7 +200,7 @@ async def test_a_silent_machine_is_lost_only_when_its_hypervisor_counts_no_frame
         return len(found := await hosts(whole)) == 3 and "h3-vm1" not in found
 
     await until(replaced, "another node")
-    (alarm,) = (await whole.ask("alarm.list"))["alarms"]
+    (alarm,) = (one for one in (await whole.ask("alarm.list"))["alarms"] if one["subject"].startswith("host/"))
     assert alarm["text"].startswith("h3-vm1 is lost") and "virsh destroy odyssey-lab-h3-vm1" in alarm["remedy"]
 
 

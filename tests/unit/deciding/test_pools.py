@@ -27,7 +27,7 @@ from tests.unit.planning.test_settling import members, settled
 from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, refusal, snapshot, titles
 
 POOL = {"image": "/images/host-1.qcow2", "cpus": 2, "memoryMiB": 2048, "diskGiB": 8}
-INSIDE = {"placement": {"labels": {"pool": "vm"}}}
+INSIDE: Json = {"placement": {"labels": {"pool": "vm"}}}
 COUNT = "$.data[0].System.Pool.count"
 
 
@@ -283,7 +283,8 @@ def test_a_pool_grows_by_as_many_machines_as_nodes_need_and_shrinks_when_they_ar
     assert len(cluster.world.state.machines) == 1, "not before upAfter"
     cluster.go(30)
     assert len(hosts_of(cluster)) == 9
-    assert [line for line in cluster.story if line.startswith("pool")] == ["pool vm: 3 machines for 5 nodes without room"]
+    (grown,) = (line for line in cluster.story if line.startswith("pool"))
+    assert grown == "pool vm: 3 machines for 5 nodes without room"
     want(cluster, 0)
     cluster.go(55)
     assert len(cluster.world.state.machines) == 3, "not before downAfter"
