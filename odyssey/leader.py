@@ -185,8 +185,8 @@ class Leader:
         self.works.append(views.lookout.run)
         self.parts += [
             calls, Secrets(view, questions, self.couriers, calls), alarms, self.bus, cabling, self.queries,
-            Fabric(view, questions, alarms), Volumes(view, questions), ImageQueries(view, questions, self.images),
-            EventQueries(self.events), Deciding(self.decider, self.events), scaling, views,
+            Fabric(view, questions, alarms, engine.seen), Volumes(view, questions), EventQueries(self.events),
+            ImageQueries(view, questions, self.images), Deciding(self.decider, self.events), scaling, views,
             Checkup(view, questions, hub, alarms), Names(view, self.naming),
         ]  # fmt: skip
         alarms.sources.append(self.naming.alarms)

@@ -4,13 +4,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from odyssey.api.alarms import Alarms
 from odyssey.api.forwarding import READ_SECONDS
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.model.naming import CONTROLLER, NETCONF, maintenance_document
+from odyssey.model.snapshot import Snapshot
+from odyssey.model.view import Surroundings
 from odyssey.orchestrator.questions import Questions
 from odyssey.state.view import StateView
 
@@ -18,14 +20,15 @@ from odyssey.state.view import StateView
 class Fabric:
     """Answers about switches, and about the whole."""
 
-    def __init__(self, view: StateView, questions: Questions, alarms: Alarms) -> None:
+    def __init__(self, view: StateView, questions: Questions, alarms: Alarms, seen: Callable[[], Snapshot]) -> None:
+        self._seen = seen
         self._view = view
         self._questions = questions
         self._alarms = alarms
 
     @answers("fabric.show")
     async def show(self, asked: Asked) -> Answer:
-        """Switches, ports, links, hosts and nodes as they are now, and what is wrong.
+        """Switches, ports, links, hosts and nodes as they are now, where they stand, and what is wrong.
 
         `interval` seconds long the load is measured.
         """
@@ -33,7 +36,7 @@ class Fabric:
         fabric, alarms = await asyncio.gather(looking, self._alarms.now())
         agents = self._questions.agents()
         hosts = {name: {**host, "connected": name in agents} for name, host in fabric.get("hosts", {}).items()}
-        return {**fabric, "hosts": hosts, **alarms}
+        return {**Surroundings(self._seen()).around({**fabric, "hosts": hosts}), **alarms}
 
     @answers("switch.list")
     async def switches(self, _: Asked) -> Answer:

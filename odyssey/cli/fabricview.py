@@ -69,7 +69,7 @@ def switch_rows(fabric: Mapping[str, Any]) -> list[Row]:
         up = sum(bool(port["up"]) for port in switch["ports"])
         rows.append({
             "switch": name, **switch, "used": share(switch.get("entries") or 0, switch.get("capacity") or 0),
-            "up": f"{up}/{len(switch['ports'])}", "state": state_of(switch),
+            "up": f"{up}/{len(switch['ports'])}", "state": state_of(switch), "place": _place(switch),
         })  # fmt: skip
     return rows
 
@@ -98,16 +98,60 @@ def _end(port: Mapping[str, Any]) -> str:
     return f"{port['switch']} port {port['port']}"
 
 
+def nodes_in(host: Mapping[str, Any], machine: str | None = None) -> list[Mapping[str, Any]]:
+    """The nodes in a machine of a host; without one, those in none of the machines that are known of it."""
+    known = host.get("machines", {})
+    return [node for node in host["nodes"] if (node["machine"] if node.get("machine") in known else None) == machine]
+
+
+def use_word(told: Mapping[str, Any]) -> str:
+    """How a site, a rack or a machine is used; empty if it is open."""
+    return {"open": "", "draining": "drained"}.get(told["use"], str(told["use"]))
+
+
+def machine_word(machine: Mapping[str, Any]) -> str:
+    """What an operator must know of a machine first; empty if nothing."""
+    return "boots" if machine["booting"] else use_word(machine) if machine["connected"] else "away"
+
+
+def place_rows(fabric: Mapping[str, Any]) -> list[Row]:
+    """One row for each site and each rack."""
+
+    def within(kind: str, place: str) -> list[str]:
+        return [name for name, one in fabric[kind].items() if place in (one.get("site"), one.get("rack"))]
+
+    return [
+        {
+            "place": place.removeprefix("/"), "use": told["reason"], "switches": len(within("switches", place)),
+            "hosts": len(within("hosts", place)),
+            "nodes": sum(len(fabric["hosts"][name]["nodes"]) for name in within("hosts", place)),
+        }
+        for place, told in fabric.get("places", {}).items()
+    ]  # fmt: skip
+
+
 def host_rows(fabric: Mapping[str, Any]) -> list[Row]:
-    """One row for each host, with its nodes by phase."""
+    """One row for each host and below it for each of its machines, with the nodes by phase."""
     rows = []
     for name, host in fabric["hosts"].items():
-        phases: dict[str, list[str]] = {}
-        for node in host["nodes"]:
-            phases.setdefault(node["phase"], []).append(node["node"])
         ports = ", ".join(f"{port['switch']}:{port['port']}" for port in host["ports"])
-        rows.append({"host": name, "connected": host.get("connected"), "ports": ports, **phases})
+        row = {"host": name, "place": _place(host), "connected": host.get("connected"), "ports": ports}
+        rows.append(row | _phases(nodes_in(host)))
+        for machine, told in host.get("machines", {}).items():
+            inside = {"host": machine, "within": name, "connected": "boots" if told["booting"] else told["connected"]}
+            rows.append(row | inside | _phases(nodes_in(host, machine)))
     return rows
+
+
+def _phases(nodes: list[Mapping[str, Any]]) -> Row:
+    phases: dict[str, list[str]] = {}
+    for node in nodes:
+        phases.setdefault(node["phase"], []).append(node["node"])
+    return phases
+
+
+def _place(thing: Mapping[str, Any]) -> str:
+    return str(thing.get("rack", thing.get("site", ""))).removeprefix("/")
 
 
 def verdict_lines(answer: Mapping[str, Any]) -> Iterator[tuple[str, str | None]]:

@@ -54,6 +54,16 @@ class Surroundings:
             if one.within in self._declared()["hosts"]
         }
 
+    def around(self, fabric: Json) -> Json:
+        """The controller's answer to ``fabric`` with all this; machines are part of their hypervisors."""
+        hosts = {name: {**host, **self.host(name), "machines": {}} for name, host in fabric.get("hosts", {}).items()}
+        for name, machine in self.machines().items():
+            if machine["within"] in hosts:
+                told = {"connected": name in self.state.present, "use": self.state.use(name).use}
+                hosts[machine["within"]]["machines"][name] = {**machine, **told}
+        switches = {name: {**switch, **self.switch(name)} for name, switch in fabric.get("switches", {}).items()}
+        return {**fabric, "hosts": hosts, "switches": switches, "places": self.places()}
+
     def _declared(self) -> Json:
         return self.state.inventory.document if self.state.inventory else _NO_INVENTORY
 

@@ -15,7 +15,7 @@ from odyssey.model.alarms import alarms_of
 from odyssey.model.machines import Machine, Shape
 from odyssey.model.sight import Json, Sight
 from odyssey.model.snapshot import Snapshot
-from odyssey.model.view import Picture
+from odyssey.model.view import Picture, Surroundings
 
 TIERS = {"lb": ("app",), "app": ("cache", "db"), "cache": (), "db": ()}
 PLATFORMS = ("shop", "blog", "mail", "search")
@@ -155,6 +155,21 @@ class Cluster:
         }  # fmt: skip
         bits = [(one, round(10 ** chance.uniform(5, 10))) for one in picture["tiers"]]
         return {"tiers": [{**one, "bits": some, "packets": some // 8000} for one, some in bits], "ports": loads}
+
+    def fabric(self) -> Json:
+        """The answer to ``fabric.show``, without load."""
+        inventory, switches = self.documents["inventory"], self.sight.fabric["switches"]
+        up = {(name, port["port"]): port["up"] for name, switch in switches.items() for port in switch["ports"]}
+        hosts = {name: {"ports": host["attachments"], "nodes": []} for name, host in inventory["hosts"].items()}
+        for node in self.state.nodes.values():
+            one = {"node": node.name, "network": node.key, "phase": node.phase}
+            hosts[node.within or node.host]["nodes"].append(one | ({"machine": node.host} if node.within else {}))
+        report = {
+            "switches": switches, "hosts": hosts, "borders": inventory["fabric"]["borders"],
+            "links": [{**one, "up": up[one["a"]["switch"], one["a"]["port"]]} for one in inventory["fabric"]["links"]],
+            "networks": {key: {} for key in self.state.networks},
+        }  # fmt: skip
+        return {**Surroundings(self.state).around(report), "alarms": [one.to_json() for one in alarms_of(self.sight)]}
 
     def view(self, count: int) -> Json:
         """The view with the tag `1.COUNT`; two differ in their rates alone."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""``python -m tests.page.pictures``: the pictures of docs/images/page, of a real lab but for the large fabric."""
+"""``python -m tests.page.pictures``: docs/images/page and sites.svg, of a real lab but for large fabric and sites."""
 
 from __future__ import annotations
 
@@ -11,18 +11,20 @@ from pathlib import Path
 
 from lab import Lab
 from lab.daemons import ROOT
+from odyssey.cli.drawing import draw
 from tests.accept.__main__ import carry_out
 from tests.accept.scenario import Note, Options, Report
 from tests.accept.scenarios.page import PageScenario, type_count
 from tests.accept.shop import Shop, document
 from tests.page.browser import Tab
-from tests.page.large import SIZES
+from tests.page.large import SIZES, Cluster
 from tests.page.stage import staged
 from tests.page.visit import Visit
 
 FOLDER = ROOT / "docs/images/page"
 WIDTH = 1280
 THRESHOLDS = [{"metric": "cpuPercent", "target": 70}]
+SITES = Cluster(2, 4, 4, 18, troubled=False, sites=("north", "south"), machines=2)
 
 
 async def keep(tab: Tab, name: str, most: int = 2000) -> None:
@@ -97,6 +99,7 @@ class Pictures(PageScenario):
 
 if __name__ == "__main__":
     FOLDER.mkdir(parents=True, exist_ok=True)
+    (FOLDER.parent / "sites.svg").write_text(draw(SITES.fabric()), encoding="utf-8")
     report = carry_out(Pictures(), Options(0, 0))
     print(json.dumps(report.violations) if report.violations else f"the pictures are in {FOLDER}")
     sys.exit(bool(report.violations))

@@ -38,6 +38,14 @@ _PORTS = (
     Column("SENDS", "sent", right=True, spare=2),
     Column("WRONG CABLE", "cable", spare=1),
 )
+_PLACES = (
+    Column("PLACE", "place"),
+    Column("USE", "use"),
+    Column("SWITCHES", "switches", right=True),
+    Column("HOSTS", "hosts", right=True),
+    Column("NODES", "nodes", right=True),
+)
+_WHERE = (Column("PLACE", "place", spare=1), Column("WITHIN", "within"))
 _LINKS = (Column("FROM", "a"), Column("TO", "b"), Column("STATE", "state"))
 _HOSTS = (
     Column("HOST", "host"),
@@ -94,10 +102,18 @@ def show(app: App, interval: float) -> None:
     """Show what is wrong now, switches, ports with what hangs there and their load, links, hosts and nodes."""
     answer = app.answer("fabric.show", {"interval": interval}, READ_TIMEOUT)
     show_alarms(app.out, answer["alarms"])
-    app.out.table(_SWITCHES, view.switch_rows(answer), _NO_SWITCH, "Switches")
+    if places := view.place_rows(answer):
+        app.out.table(_PLACES, places, "none", "Sites and racks")
+    switches, hosts = view.switch_rows(answer), view.host_rows(answer)
+    app.out.table(_located(_SWITCHES, switches), switches, _NO_SWITCH, "Switches")
     app.out.table(_PORTS, view.port_rows(answer), "none", "Ports")
     app.out.table(_LINKS, view.link_rows(answer), "none", "Links")
-    app.out.table(_HOSTS, view.host_rows(answer), "none", "Hosts")
+    app.out.table(_located(_HOSTS, hosts), hosts, "none", "Hosts")
+
+
+def _located(shape: tuple[Column, ...], rows: list[view.Row]) -> tuple[Column, ...]:
+    """With the columns that tell where things stand, if any does."""
+    return (shape[0], *(column for column in _WHERE if any(row.get(column.key) for row in rows)), *shape[1:])
 
 
 @fabric.command(cls=PlanCommand)

@@ -4,17 +4,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from odyssey.cli.drawing.svg import Box
+from odyssey.cli.fabricview import nodes_in
 
 Json = Mapping[str, Any]
 PortKey = tuple[str, int]
 
 MARGIN = 40.0
 HEAD = 84.0
+LEAST_WIDTH = 640.0
 PORT_WIDTH, PORT_HEIGHT, PORT_STEP = 24.0, 16.0, 30.0
 PORTS_IN_A_ROW = 16
 SWITCH_WIDTH, SWITCH_HEIGHT = 250.0, 106.0
@@ -30,6 +32,8 @@ SINGLE_HOSTS = 12
 """Hosts up to which each one has its own box and its own lines."""
 CELL_WIDTH, CELL_HEIGHT, CELL_GAP = 128.0, 58.0, 10.0
 CELLS_IN_A_ROW = 4
+CELL_HEAD, MARK_HEIGHT, MARKS_IN_A_ROW = 28.0, 12.0, 10
+MACHINE_HEAD, MACHINE_GAP = 21.0, 4.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,24 +53,129 @@ class Group:
     frame: Box
     cells: Mapping[str, Box]
 
+    def moved(self, right: float, down: float = 0.0) -> Group:
+        cells = {name: cell.moved(right, down) for name, cell in self.cells.items()}
+        return replace(self, frame=self.frame.moved(right, down), cells=cells)
+
 
 @dataclass
 class Layout:
-    """Boxes by name; hosts have boxes of their own or are in groups."""
+    """Boxes by name; hosts have boxes of their own or are in groups, and `frames` are those of sites and racks.
+
+    A cell has `mark_lines` of nodes at most. With `trays` there are rows of racks, around which lines have to go.
+    """
 
     switches: dict[str, Box] = field(default_factory=dict)
     ports: dict[PortKey, Place] = field(default_factory=dict)
     borders: dict[str, Box] = field(default_factory=dict)
     hosts: dict[str, Box] = field(default_factory=dict)
     groups: list[Group] = field(default_factory=list)
+    frames: dict[str, Box] = field(default_factory=dict)
     width: float = 0.0
     bottom: float = 0.0
+    mark_lines: int = 2
+    trays: bool = False
+
+    @property
+    def hosts_top(self) -> float | None:
+        """Where the highest host begins; None without hosts."""
+        return min((box.y for box in (*self.hosts.values(), *(group.frame for group in self.groups))), default=None)
+
+    def take(self, part: Layout, x: float, y: float) -> None:
+        """Put all of another layout here, with its corner at `x`, `y`."""
+        for own, its in (
+            (self.switches, part.switches), (self.borders, part.borders), (self.hosts, part.hosts),
+            (self.frames, part.frames),
+        ):  # fmt: skip
+            own.update({name: box.moved(x, y) for name, box in its.items()})
+        self.ports |= {key: replace(place, box=place.box.moved(x, y)) for key, place in part.ports.items()}
+        self.groups += [group.moved(x, y) for group in part.groups]
+        self._cover(Box(x, y, part.width, part.bottom))
+
+    def with_switch(self, name: str, sides: Mapping[str, list[int]], x: float, top: float) -> Layout:
+        """Add a switch, with its ports by their sides."""
+        across = max(min(len(sides[side]), PORTS_IN_A_ROW) for side in ("top", "bottom"))
+        width = max(SWITCH_WIDTH, across * PORT_STEP + 20)
+        rows = sum(max(0, (len(sides[side]) - 1) // PORTS_IN_A_ROW) for side in ("top", "bottom"))
+        box = self.switches[name] = Box(x, top, width, SWITCH_HEIGHT + rows * (PORT_HEIGHT + 4))
+        self.ports |= {(name, number): place for number, place in _ports(box, sides)}
+        return self._cover(box)
+
+    def with_host(self, name: str, host: Json, x: float, top: float) -> Layout:
+        """Add the box of a host."""
+        inside = sum(box.height + MACHINE_GAP for box in machine_boxes(host, Box(0, 0, 0, 0), None).values())
+        height = HOST_HEAD + node_rows(nodes_in(host)) * NODE_HEIGHT + inside + HOST_FOOT
+        self.hosts[name] = Box(x, top, HOST_WIDTH, height)
+        return self._cover(self.hosts[name])
+
+    def with_group(self, homes: tuple[str, ...], hosts: Mapping[str, Json], x: float, top: float) -> Layout:
+        """Add a group; the cells of a row are as high as its highest."""
+        names, y, cells = list(hosts), top + 34, {}
+        for first in range(0, len(names), CELLS_IN_A_ROW):
+            row = names[first : first + CELLS_IN_A_ROW]
+            height = max(self._cell_height(hosts[name]) for name in row)
+            for place, name in enumerate(row):
+                cells[name] = Box(x + CELL_GAP + place * (CELL_WIDTH + CELL_GAP), y, CELL_WIDTH, height)
+            y += height + CELL_GAP
+        width = CELL_GAP + min(len(names), CELLS_IN_A_ROW) * (CELL_WIDTH + CELL_GAP)
+        self.groups.append(Group(homes, tuple(names), Box(x, top, width, y - top), cells))
+        return self._cover(self.groups[-1].frame)
+
+    def _cell_height(self, host: Json) -> float:
+        inside = machine_boxes(host, Box(0, 0, 0, 0), self.mark_lines).values()
+        own = CELL_HEAD + _marks_height(nodes_in(host), self.mark_lines)
+        return max(CELL_HEIGHT, own + sum(box.height + MACHINE_GAP for box in inside) + 6)
+
+    def _cover(self, box: Box) -> Layout:
+        self.width, self.bottom = max(self.width, box.right), max(self.bottom, box.bottom)
+        return self
 
 
-def node_rows(host: Json) -> int:
-    """How many lines the nodes of a host take."""
-    nodes = host["nodes"]
+def _ports(box: Box, sides: Mapping[str, list[int]]) -> Iterator[tuple[int, Place]]:
+    for side in ("top", "bottom"):
+        numbers = sides[side]
+        across = min(len(numbers), PORTS_IN_A_ROW)
+        first = box.middle - (across - 1) * PORT_STEP / 2 - PORT_WIDTH / 2
+        for place, number in enumerate(numbers):
+            x = first + place % PORTS_IN_A_ROW * PORT_STEP
+            deep = place // PORTS_IN_A_ROW * (PORT_HEIGHT + 4)
+            y = box.y + deep - PORT_HEIGHT / 2 if side == "top" else box.bottom - deep - PORT_HEIGHT / 2
+            yield number, Place(Box(x, y, PORT_WIDTH, PORT_HEIGHT), side)
+    for side in ("left", "right"):
+        for place, number in enumerate(sides[side]):
+            y = box.y + box.height / 2 - PORT_HEIGHT / 2 + place * (PORT_HEIGHT + 6)
+            x = (box.x if side == "left" else box.right) - PORT_WIDTH / 2
+            yield number, Place(Box(x, y, PORT_WIDTH, PORT_HEIGHT), side)
+
+
+def machine_boxes(host: Json, box: Box, mark_lines: int | None) -> dict[str, Box]:
+    """The machines of a host within its box, below its own nodes; with `mark_lines` that box is a cell."""
+
+    def height(nodes: Sequence[Json]) -> float:
+        return node_rows(nodes) * NODE_HEIGHT if mark_lines is None else _marks_height(nodes, mark_lines)
+
+    y, found = box.y + (HOST_HEAD if mark_lines is None else CELL_HEAD) + height(nodes_in(host)), {}
+    for name in sorted(host.get("machines", ()), key=natural):
+        found[name] = Box(box.x + 4, y + 2, box.width - 8, MACHINE_HEAD + height(nodes_in(host, name)))
+        y += found[name].height + MACHINE_GAP
+    return found
+
+
+def node_rows(nodes: Sequence[Json]) -> int:
+    """How many lines the nodes of a host or a machine take."""
     return len(nodes) if len(nodes) <= NAMED_NODES else len({node["network"] for node in nodes})
+
+
+def _marks_height(nodes: Sequence[Json], lines: int) -> float:
+    return MARK_HEIGHT * min(lines, -(-len(nodes) // MARKS_IN_A_ROW))
+
+
+def by_homes(hosts: Mapping[str, Json]) -> dict[tuple[str, ...], list[str]]:
+    """Hosts by the switches on which they hang."""
+    found: dict[tuple[str, ...], list[str]] = {}
+    for name, host in hosts.items():
+        found.setdefault(tuple(dict.fromkeys(port["switch"] for port in host["ports"])), []).append(name)
+    return found
 
 
 def natural(name: str) -> list[tuple[bool, int, str]]:
@@ -136,31 +245,9 @@ class _Placer:
     def _switch_row(self, names: Sequence[str], sides: Mapping[str, Mapping[str, list[int]]], top: float) -> float:
         x, lowest = 0.0, top
         for name in names:
-            here = sides[name]
-            across = max(min(len(here[side]), PORTS_IN_A_ROW) for side in ("top", "bottom"))
-            width = max(SWITCH_WIDTH, across * PORT_STEP + 20)
-            rows = sum(max(0, (len(here[side]) - 1) // PORTS_IN_A_ROW) for side in ("top", "bottom"))
-            box = Box(x, top, width, SWITCH_HEIGHT + rows * (PORT_HEIGHT + 4))
-            self._layout.switches[name] = box
-            self._ports(name, box, here)
+            box = self._layout.with_switch(name, sides[name], x, top).switches[name]
             x, lowest = box.right + SWITCH_GAP, max(lowest, box.bottom)
         return lowest
-
-    def _ports(self, name: str, box: Box, sides: Mapping[str, list[int]]) -> None:
-        for side in ("top", "bottom"):
-            numbers = sides[side]
-            across = min(len(numbers), PORTS_IN_A_ROW)
-            first = box.middle - (across - 1) * PORT_STEP / 2 - PORT_WIDTH / 2
-            for place, number in enumerate(numbers):
-                x = first + place % PORTS_IN_A_ROW * PORT_STEP
-                deep = place // PORTS_IN_A_ROW * (PORT_HEIGHT + 4)
-                y = box.y + deep - PORT_HEIGHT / 2 if side == "top" else box.bottom - deep - PORT_HEIGHT / 2
-                self._layout.ports[name, number] = Place(Box(x, y, PORT_WIDTH, PORT_HEIGHT), side)
-        for side in ("left", "right"):
-            for place, number in enumerate(sides[side]):
-                y = box.y + box.height / 2 - PORT_HEIGHT / 2 + place * (PORT_HEIGHT + 6)
-                x = (box.x if side == "left" else box.right) - PORT_WIDTH / 2
-                self._layout.ports[name, number] = Place(Box(x, y, PORT_WIDTH, PORT_HEIGHT), side)
 
     def _rank_of(self, station: Json) -> float:
         """Where a station would stand to be below the middle of its leaves."""
@@ -188,7 +275,7 @@ class _Placer:
         """Stand hosts, or groups of them, in a row by their leaves; with spines the borders too."""
         hosts, borders = self._fabric["hosts"], self._fabric["borders"] if self._spines else {}
         single = len(hosts) <= SINGLE_HOSTS
-        groups = {} if single else self._grouped()
+        groups = {} if single else by_homes({name: hosts[name] for name in self._by_homes(hosts)})
         row: list[tuple[float, str, str | tuple[str, ...]]] = []
         row += [(self._rank_of(border), "border", name) for name, border in borders.items()]
         row += [(self._rank_of(host), "host", name) for name, host in hosts.items() if single]
@@ -196,39 +283,14 @@ class _Placer:
         x, bottom = 0.0, top
         for _, kind, what in sorted(row, key=lambda one: (one[0], one[1] == "border")):
             if isinstance(what, tuple):
-                group = self._group(what, groups[what], x, top)
-                self._layout.groups.append(group)
-                box = group.frame
+                members = {name: hosts[name] for name in groups[what]}
+                box = self._layout.with_group(what, members, x, top).groups[-1].frame
             elif kind == "border":
                 box = self._layout.borders[what] = Box(x, top, HOST_WIDTH, BORDER_HEIGHT)
             else:
-                height = HOST_HEAD + node_rows(hosts[what]) * NODE_HEIGHT + HOST_FOOT
-                box = self._layout.hosts[what] = Box(x, top, HOST_WIDTH, height)
+                box = self._layout.with_host(what, hosts[what], x, top).hosts[what]
             x, bottom = box.right + HOST_GAP, max(bottom, box.bottom)
         return bottom
-
-    def _grouped(self) -> dict[tuple[str, ...], list[str]]:
-        hosts = self._fabric["hosts"]
-        found: dict[tuple[str, ...], list[str]] = {}
-        for name in self._by_homes(hosts):
-            homes = tuple(dict.fromkeys(port["switch"] for port in hosts[name]["ports"]))
-            found.setdefault(homes, []).append(name)
-        return found
-
-    def _group(self, homes: tuple[str, ...], names: list[str], x: float, top: float) -> Group:
-        across = min(len(names), CELLS_IN_A_ROW)
-        down = -(-len(names) // CELLS_IN_A_ROW)
-        cells = {
-            name: Box(
-                x + CELL_GAP + place % CELLS_IN_A_ROW * (CELL_WIDTH + CELL_GAP),
-                top + 34 + place // CELLS_IN_A_ROW * (CELL_HEIGHT + CELL_GAP),
-                CELL_WIDTH,
-                CELL_HEIGHT,
-            )
-            for place, name in enumerate(names)
-        }
-        width = CELL_GAP + across * (CELL_WIDTH + CELL_GAP)
-        return Group(homes, tuple(names), Box(x, top, width, 34 + down * (CELL_HEIGHT + CELL_GAP)), cells)
 
     # The whole
 
@@ -242,7 +304,7 @@ class _Placer:
             [*made.hosts.values(), *groups, *(made.borders.values() if self._spines else ())],
         )
         spans = [(min(box.x for box in row), max(box.right for box in row)) if row else (0.0, 0.0) for row in rows]
-        made.width = max(max(right - left for left, right in spans) + 2 * MARGIN, 640.0)
+        made.width = max(max(right - left for left, right in spans) + 2 * MARGIN, LEAST_WIDTH)
         self._shift(*(made.width / 2 - (left + right) / 2 for left, right in spans))
         for box in made.borders.values():
             made.width = max(made.width, box.right + MARGIN)
@@ -250,20 +312,11 @@ class _Placer:
     def _shift(self, spines: float, leaves: float, hosts: float) -> None:
         made = self._layout
         by_switch = {name: spines if name in self._spines else leaves for name in made.switches}
-        made.switches = {name: _moved(box, by_switch[name]) for name, box in made.switches.items()}
+        made.switches = {name: box.moved(by_switch[name]) for name, box in made.switches.items()}
         made.ports = {
-            key: replace(place, box=_moved(place.box, by_switch[key[0]])) for key, place in made.ports.items()
+            key: replace(place, box=place.box.moved(by_switch[key[0]])) for key, place in made.ports.items()
         }
-        made.hosts = {name: _moved(box, hosts) for name, box in made.hosts.items()}
+        made.hosts = {name: box.moved(hosts) for name, box in made.hosts.items()}
         borders = hosts if self._spines else leaves
-        made.borders = {name: _moved(box, borders) for name, box in made.borders.items()}
-        made.groups = [
-            replace(one, frame=_moved(one.frame, hosts), cells={
-                name: _moved(cell, hosts) for name, cell in one.cells.items()
-            })
-            for one in made.groups
-        ]
-
-
-def _moved(box: Box, right: float) -> Box:
-    return replace(box, x=box.x + right)
+        made.borders = {name: box.moved(borders) for name, box in made.borders.items()}
+        made.groups = [one.moved(hosts) for one in made.groups]

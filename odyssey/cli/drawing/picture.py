@@ -7,9 +7,23 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from odyssey.cli.drawing.layout import MARGIN, NAMED_NODES, NODE_HEIGHT, Group, Layout, PortKey, layout_of
+from odyssey.cli.drawing.layout import (
+    CELL_HEAD,
+    HOST_HEAD,
+    MACHINE_HEAD,
+    MARGIN,
+    MARK_HEIGHT,
+    MARKS_IN_A_ROW,
+    NAMED_NODES,
+    NODE_HEIGHT,
+    Group,
+    PortKey,
+    layout_of,
+    machine_boxes,
+)
+from odyssey.cli.drawing.places import FRAME_HEAD, End, framed_layout, tray
 from odyssey.cli.drawing.svg import Box, Svg, fitted
-from odyssey.cli.fabricview import attached_word, rate, share, state_of, up_word
+from odyssey.cli.fabricview import attached_word, machine_word, nodes_in, rate, share, state_of, up_word, use_word
 from odyssey.cli.text import plural
 
 Json = Mapping[str, Any]
@@ -22,6 +36,8 @@ QUIET_RATE = 1000
 """In bit/s; what is below is not written to a line."""
 THINNEST, THICKEST = 1.6, 7.0
 LISTED_ALARMS = 20
+NEAR = 160.0
+"""Up to so far below its beginning a line ends in the next row, and has nothing to go around."""
 
 CSS = """
 text{font-family:Inter,"Helvetica Neue",Helvetica,Arial,sans-serif;fill:#1f2a33}
@@ -29,6 +45,10 @@ text{font-family:Inter,"Helvetica Neue",Helvetica,Arial,sans-serif;fill:#1f2a33}
 .switch{fill:#eef3f7;stroke:#5c7a93;stroke-width:1.5}.away{fill:#f6f6f6;stroke:#c0392b;stroke-dasharray:6 4}
 .kept{fill:#fff6e0;stroke:#c98a00;stroke-dasharray:6 4}
 .host{fill:#ffffff;stroke:#9fb0bd;stroke-width:1.2}.frame{fill:#fafbfc;stroke:#c6d0d8;stroke-width:1}
+.site{fill:#f7f9fb;stroke:#5c7a93;stroke-width:2}.rack{fill:#ffffff;stroke:#9fb0bd;stroke-width:1.2}
+.closed{fill:#fffaf0;stroke:#c98a00;stroke-dasharray:6 4}.wrong{stroke:#c0392b}
+.machine{fill:#eef3f7;stroke:#c6d0d8}.absent{fill:#ffffff;stroke:#9fb0bd;stroke-dasharray:3 3}
+.clear{stroke:#ffffff;stroke-width:4;paint-order:stroke}.strong{font-weight:600}.word{font-size:11px;fill:#8a6100;font-weight:600}
 .border{fill:#f3eefb;stroke:#7a5195;stroke-width:1.5}
 .name{font-size:14px;font-weight:600}.small{font-size:11px;fill:#5c6b73}.tiny{font-size:9px;fill:#5c6b73}
 .node{font-size:11px}.mid{text-anchor:middle}.end{text-anchor:end}
@@ -52,7 +72,8 @@ def draw(fabric: Json) -> str:
 class _Picture:
     def __init__(self, fabric: Json) -> None:
         self._fabric = fabric
-        self._layout: Layout = layout_of(fabric)
+        self._layout = framed_layout(fabric) if fabric.get("places") else layout_of(fabric)
+        self._lanes: dict[object, int] = {}
         self._alarms: list[Json] = fabric["alarms"]
         self._svg = Svg()
         self._labels: list[tuple[float, float, str]] = []
@@ -64,7 +85,11 @@ class _Picture:
 
     def text(self) -> str:
         height = self._layout.bottom + 36
+        for place, box in self._layout.frames.items():
+            self._frame(place, box)
         self._lines()
+        for place, box in self._layout.frames.items():
+            self._frame_name(place, box)
         self._boxes()
         height = self._legend(height)
         height = self._alarm_list(height)
@@ -83,13 +108,38 @@ class _Picture:
             plural(len(self._fabric["switches"]), "switch"), plural(len(self._fabric["hosts"]), "host"),
             plural(nodes, "node"), plural(len(self._fabric["borders"]), "border"),
         ]  # fmt: skip
+        kinds = Counter(map(_kind, self._layout.frames))
+        words[:0] = [plural(kinds[kind], kind) for kind in ("site", "rack") if kinds[kind]]
+        if machines := sum(len(host.get("machines", ())) for host in self._fabric["hosts"].values()):
+            words.insert(-2, plural(machines, "machine"))
         self._svg.text(MARGIN, 36, "Fabric", "title")
         self._svg.text(MARGIN, 56, ", ".join(words), "sub")
+
+    # Sites and racks
+
+    def _frame(self, place: str, box: Box) -> None:
+        told, subject = self._fabric["places"][place], f"{_kind(place)}/{place}"
+        wrong = any(alarm["subject"] == subject and _grave(alarm) for alarm in self._alarms)
+        style = _kind(place) + (" closed" if use_word(told) else "") + (" wrong" if wrong else "")
+        self._svg.rect(box, style, 12, f"{_kind(place)} {place.removeprefix('/')}: {told['reason']}")
+
+    def _frame_name(self, place: str, box: Box) -> None:
+        """Above the lines that cross it."""
+        word = use_word(self._fabric["places"][place])
+        size, style, room = (14, "name", box.width - 100) if "/" in place else (20, "title", box.width - 120)
+        name = fitted(f"{_kind(place)} {place.rpartition('/')[2]}", room, size)
+        self._svg.text(box.x + 14, box.y + 8 + size, name, f"{style} clear")
+        if word:
+            self._svg.text(box.right - 16, box.y + 20, word, "word end clear")
+        self._badge([f"{_kind(place)}/{place}"], box.right - 4, box.y + 4)
 
     # Lines
 
     def _lines(self) -> None:
-        for link in self._fabric["links"]:
+        links = self._fabric["links"]
+        if self._layout.trays:  # where lines share a lane, that which is down has to be seen
+            links = sorted(links, key=lambda link: link["up"] is False)
+        for link in links:
             self._trunk((link["a"]["switch"], link["a"]["port"]), (link["b"]["switch"], link["b"]["port"]), link["up"])
         for kind, boxes in (("hosts", self._layout.hosts), ("borders", self._layout.borders)):
             for name, box in boxes.items():
@@ -112,7 +162,10 @@ class _Picture:
         load = self._load(a)
         title = f"{a[0]} port {a[1]} to {b[0]} port {b[1]}: {up_word(up)}"
         path = f"M{x1:.1f},{y1:.1f} L{x2:.1f},{y2:.1f}"
-        if one.side == other.side == "top":  # over the switches between them
+        if self._layout.trays and one.side in ("top", "bottom"):
+            lane = next((key[0] for key, end in ((a, one), (b, other)) if end.side == "bottom"), a)
+            path = self._tray(self._end(a), self._end(b), lane)
+        elif one.side == other.side == "top":  # over the switches between them
             lift = min(y1, y2) - 46
             path = f"M{x1:.1f},{y1:.1f} C{x1:.1f},{lift:.1f} {x2:.1f},{lift:.1f} {x2:.1f},{y2:.1f}"
         elif {one.side, other.side} == {"top", "bottom"}:
@@ -123,6 +176,15 @@ class _Picture:
         else:
             key, end = (a, one) if one.side == "top" else (b, other)
             self._label(end.box.middle, end.box.y - 14 - 17 * (self._place_at_top(key) % 3), a, up)
+
+    def _end(self, key: PortKey) -> End:
+        place, switch = self._layout.ports[key], self._layout.switches[key[0]]
+        free = switch.y - FRAME_HEAD - 10 if place.side == "top" else switch.bottom + 30
+        return End(place.box.middle, _centre(place.box), free - _centre(place.box))
+
+    def _tray(self, a: End, b: End, lane: object) -> str:
+        """Lines share a `lane` if they come from the same switch above."""
+        return tray(self._layout, a, b, self._lanes.setdefault(lane, len(self._lanes)))
 
     def _place_at_top(self, key: PortKey) -> int:
         """The place of a port among those at the top of its switch: the labels of neighbours must not overlap."""
@@ -139,6 +201,8 @@ class _Picture:
         title = f"{key[0]} port {key[1]} ({port.get('name') or '-'}) to {attached_word(port['attached'])}"
         title = f"{title}: {up_word(port['up'])}"
         path = _curve(place.box.middle, _centre(place.box), x, y)
+        if self._layout.trays and not 0 < place.box.y - y < NEAR:
+            path = self._tray(self._end(key), End(x, y, 70), key)  # as far down as a spine beside the border
         self._svg.curve(path, self._line_style(port["up"], load), title, _thickness(load))
         if nic:
             self._nics.append((x, y + 11 if above else y - 4, nic))
@@ -159,6 +223,8 @@ class _Picture:
             x = group.frame.x + group.frame.width * place / (len(group.homes) + 1)
             style = "unsure" if not known else "cut" if down == len(keys) else "link"
             path = _curve(box.middle, box.bottom, x, group.frame.y)
+            if self._layout.trays and not 0 < group.frame.y - box.bottom < NEAR:
+                path = self._tray(End(box.middle, box.bottom, 20), End(x, group.frame.y, -10), switch)
             self._svg.curve(path, style, f"{switch}: {plural(len(keys), 'port')}, {down} down", 3.0)
 
     def _load(self, key: PortKey) -> float | None:
@@ -228,19 +294,31 @@ class _Picture:
         self._svg.rect(box, "host", 8)
         self._svg.text(box.x + 12, box.y + 32, fitted(name, box.width - 80, 14), "name")
         self._svg.text(box.right - 12, box.y + 32, plural(len(host["nodes"]), "node"), "small end")
-        y = box.y + 50
-        if len(host["nodes"]) <= NAMED_NODES:
-            for node in host["nodes"]:
-                self._chip(box.x + 12, y, node)
-                words = node["node"] if node["phase"] == "admitted" else f"{node['node']} ({node['phase']})"
-                self._svg.text(box.x + 28, y + 9.5, fitted(words, box.width - 40, 11), "node")
-                y += NODE_HEIGHT
-        else:
-            for network, count in sorted(Counter(node["network"] for node in host["nodes"]).items()):
-                self._chip(box.x + 12, y, {"network": network, "phase": "admitted"})
-                self._svg.text(box.x + 28, y + 9.5, fitted(f"{network}  {count}", box.width - 40, 11), "node")
-                y += NODE_HEIGHT
+        self._named(box.x + 12, box.y + HOST_HEAD, box.width - 40, nodes_in(host))
+        for machine, inner in machine_boxes(host, box, None).items():
+            self._machine(machine, inner, host, 8)
+            self._named(inner.x + 8, inner.y + MACHINE_HEAD + 2, box.width - 40, nodes_in(host, machine))
         self._badge(_on_host(name, host), box.right - 4, box.y + 4)
+
+    def _machine(self, name: str, box: Box, host: Json, inset: float) -> None:
+        machine = host["machines"][name]
+        word, style = machine_word(machine), "machine" if machine["connected"] else "machine absent"
+        self._svg.rect(box, style, 4, f"{name}, a machine of pool {machine['pool']}")
+        self._svg.text(box.x + inset, box.y + 14, fitted(name, box.width - 14 - 7 * len(word), 11), "node strong")
+        if word:
+            self._svg.text(box.right - 8, box.y + 14, word, "word end")
+        subjects = {f"host/{name}", *(f"node/{node['node']}" for node in nodes_in(host, name))}
+        self._badge(subjects, box.right - 1, box.y + 2, small=True)
+
+    def _named(self, x: float, y: float, width: float, nodes: list[Json]) -> None:
+        """A line for each node; of many, for each network."""
+        lines = [(one, one["node"] + ("" if one["phase"] == "admitted" else f" ({one['phase']})")) for one in nodes]
+        if len(nodes) > NAMED_NODES:
+            counts = sorted(Counter(node["network"] for node in nodes).items())
+            lines = [({"network": key, "phase": "admitted"}, f"{key}  {count}") for key, count in counts]
+        for place, (node, words) in enumerate(lines):
+            self._chip(x, y + place * NODE_HEIGHT, node)
+            self._svg.text(x + 16, y + place * NODE_HEIGHT + 9.5, fitted(words, width, 11), "node")
 
     def _chip(self, x: float, y: float, node: Json, size: float = 10.0) -> None:
         colour = self._colours.get(node["network"], 7)
@@ -260,17 +338,20 @@ class _Picture:
                 state = up_word(self._ports[port["switch"], port["port"]]["up"]).lower()
                 glyph = Box(cell.right - 8 - (len(host["ports"]) - place) * 17, cell.y + 8, 14, 10)
                 self._svg.rect(glyph, state, 2, f"{port['switch']} port {port['port']}")
-            self._cell_nodes(cell, host["nodes"])
+            self._marks(cell.x + 8, cell.y + CELL_HEAD, nodes_in(host))
+            for machine, box in machine_boxes(host, cell, self._layout.mark_lines).items():
+                self._machine(machine, box, host, 4)
+                self._marks(box.x + 4, box.y + MACHINE_HEAD - 1, nodes_in(host, machine))
             self._badge(_on_host(name, host), cell.right - 2, cell.y + 2, small=True)
 
-    def _cell_nodes(self, cell: Box, nodes: list[Json]) -> None:
-        """A mark for each node, as many as fit in two lines; the rest is counted."""
-        across = int((cell.width - 16) // 11)
-        shown = nodes if len(nodes) <= 2 * across else nodes[: 2 * across - 3]
+    def _marks(self, x: float, y: float, nodes: list[Json]) -> None:
+        """A mark for each node, as many as fit in the lines of a cell; the rest is counted."""
+        across, lines = MARKS_IN_A_ROW, self._layout.mark_lines
+        shown = nodes if len(nodes) <= lines * across else nodes[: lines * across - 3]
         for place, node in enumerate(shown):
-            self._chip(cell.x + 8 + place % across * 11, cell.y + 28 + place // across * 12, node, 8.0)
+            self._chip(x + place % across * 11, y + place // across * MARK_HEIGHT, node, 8.0)
         if len(shown) < len(nodes):
-            self._svg.text(cell.right - 8, cell.y + 48, f"+{len(nodes) - len(shown)}", "tiny end")
+            self._svg.text(x + across * 11 + 2, y + lines * MARK_HEIGHT - 4, f"+{len(nodes) - len(shown)}", "tiny end")
 
     def _badge(self, subjects: Collection[str], x: float, y: float, *, small: bool = False) -> None:
         here = [alarm for alarm in self._alarms if alarm["subject"] in subjects]
@@ -319,9 +400,13 @@ class _Picture:
 
 
 def _on_host(name: str, host: Json) -> set[str]:
-    """Subjects of the alarms that are marked at a host: its own, and those of its cards and nodes."""
+    """Subjects of the alarms that are marked at a host: its own, and those of its cards and its own nodes."""
     nics = {f"nic/{name}:{port.get('nic')}" for port in host["ports"]}
-    return {f"host/{name}", *nics, *(f"node/{node['node']}" for node in host["nodes"])}
+    return {f"host/{name}", *nics, *(f"node/{node['node']}" for node in nodes_in(host))}
+
+
+def _kind(place: str) -> str:
+    return "rack" if "/" in place else "site"
 
 
 def _grave(alarm: Json) -> bool:

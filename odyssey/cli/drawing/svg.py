@@ -34,6 +34,12 @@ class Box:
         """The horizontal middle."""
         return self.x + self.width / 2
 
+    def holds(self, x: float, y: float) -> bool:
+        return self.x <= x <= self.right and self.y <= y <= self.bottom
+
+    def moved(self, right: float, down: float = 0.0) -> Box:
+        return Box(self.x + right, self.y + down, self.width, self.height)
+
 
 def fitted(text: str, width: float, size: float) -> str:
     """`text`, cut with an ellipsis to what fits into `width` at a font size."""
