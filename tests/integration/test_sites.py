@@ -136,3 +136,15 @@ async def test_a_drain_goes_on_after_a_restart_and_the_site_may_be_powered_off(t
     await two.leave("h1")
     two.members["controller"].down |= {"n1a:1", "n1b:1"}
     assert not await alarms(two), "the ports of a drained host that is off are no fault"
+
+
+
+
+async def test_the_pictures_are_told_where_all_stands_and_how_it_is_used(two: Orchestra) -> None:
+    await use(two, "cordon", "south/r1", "cordoned", reason="new fans")
+    for fabric in (await two.ask("fabric.show"), (await two.ask("view.show"))["fabric"]):
+        assert fabric["places"]["south/r1"]["reason"].endswith(": new fans")
+        assert {name for name, one in fabric["places"].items() if one["use"] != "open"} == {"south/r1"}
+        kinds = fabric["switches"], fabric["hosts"]
+        racked = [{name for name, one in kind.items() if one.get("rack") == "south/r1"} for kind in kinds]
+        assert racked == [set(one) for one in members("south/r1")]

@@ -13,7 +13,7 @@ from typing import Any
 import schemas
 from odyssey.model.alarms import alarms_of
 from odyssey.model.machines import Machine, Shape
-from odyssey.model.sight import Json, Sight
+from odyssey.model.sight import Json, Sight, part
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.view import Picture, Surroundings
 
@@ -158,7 +158,7 @@ class Cluster:
 
     def fabric(self) -> Json:
         """The answer to ``fabric.show``, without load."""
-        inventory, switches = self.documents["inventory"], self.sight.fabric["switches"]
+        inventory, switches = self.documents["inventory"], part(self.sight.fabric, "switches")
         up = {(name, port["port"]): port["up"] for name, switch in switches.items() for port in switch["ports"]}
         hosts = {name: {"ports": host["attachments"], "nodes": []} for name, host in inventory["hosts"].items()}
         for node in self.state.nodes.values():

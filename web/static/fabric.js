@@ -73,9 +73,9 @@ const legend = (cables, bars, machines) => html`
 
 /** A frame with the name of a site or a rack, and with its use unless that is open. */
 function framed(drawn, place, content) {
-  if (!place) return content;
+  if (!Object.hasOwn(drawn.places, place ?? '')) return content;
   const pick = pickOfPlace(place), [kind] = parted(pick), {use, reason} = drawn.places[place];
-  const mark = drawn.marks.get(pick), title = `${kind} ${place.split('/').at(-1)}`;
+  const mark = drawn.marks.get(pick), title = `${kind} ${parted(place)[1] || place}`;
   return html`
     <div class="place ${kind} ${mark ?? ''} ${classes({unused: use !== 'open'})}" role="group" aria-label=${title}>
       <p>${drawn.thing(pick, '', title, marked(mark, title))}

@@ -127,7 +127,7 @@ class _Picture:
         """Above the lines that cross it."""
         word = use_word(self._fabric["places"][place])
         size, style, room = (14, "name", box.width - 100) if "/" in place else (20, "title", box.width - 120)
-        name = fitted(f"{_kind(place)} {place.rpartition('/')[2]}", room, size)
+        name = fitted(f"{_kind(place)} {place.split('/', 1)[-1]}", room, size)
         self._svg.text(box.x + 14, box.y + 8 + size, name, f"{style} clear")
         if word:
             self._svg.text(box.right - 16, box.y + 20, word, "word end clear")

@@ -52,11 +52,6 @@ def _place_of(thing: Json) -> str:
     return str(thing.get("rack") or thing.get("site") or "")
 
 
-def _outer(place: str) -> str:
-    """The site of a rack; of all else the whole picture, which has no name."""
-    return place.rpartition("/")[0]
-
-
 class _Framer:
     def __init__(self, fabric: Json) -> None:
         self._fabric = fabric
@@ -70,6 +65,11 @@ class _Framer:
         made.width = max(whole.width + 2 * MARGIN, LEAST_WIDTH)
         made.take(whole, (made.width - whole.width) / 2, HEAD + LANES * LANE * made.trays)
         return made
+
+    def _outer(self, place: str) -> str:
+        """The site of a rack; of all else the whole picture, which has no name. A label may have a slash, too."""
+        site = place.partition("/")[0]
+        return site if site != place and site in self._fabric["places"] else ""
 
     def _in(self, kind: str, place: str) -> list[str]:
         return sorted((name for name, one in self._fabric[kind].items() if _place_of(one) == place), key=natural)
@@ -88,7 +88,8 @@ class _Framer:
         """All of a place, without its frame."""
         free = [name for name in self._in("switches", place) if name not in self._carded]
         spines, leaves = ([name for name in free if (name in self._leaves) is leaf] for leaf in (False, True))
-        inner = [self._framed(one) for one in sorted(self._fabric["places"], key=natural) if _outer(one) == place]
+        named = sorted(self._fabric["places"], key=natural)
+        inner = [self._framed(one) for one in named if self._outer(one) == place]
         above, beside = self._borders(place)
         upper = [*beside, self._switches(spines), *(one for one in inner if one.hosts_top is None)]
         lower = [*(one for one in inner if one.hosts_top is not None), *map(self._card, self._cards[place])]

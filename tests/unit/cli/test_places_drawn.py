@@ -21,7 +21,7 @@ from tests.unit.cli.fake import FakeDaemon
 from tests.unit.cli.test_fabric import alarm, words
 
 Json = Mapping[str, Any]
-RACKS = ("a/r1", "a/r2", "b/r1", "/r1")
+RACKS = ("a/r1", "a/r2", "b/row1/3", "/r1")
 
 
 def shapes(svg: str, kind: str) -> list[ElementTree.Element]:
@@ -49,7 +49,7 @@ def labelled_anyhow(seed: int) -> Json:
     chance, fabric = random.Random(seed), Cluster(2, 8, (6, 30)[seed % 2], 40, troubled=False, machines=2).fabric()
     racks = [{"rack": rack, **({"site": rack[0]} if rack[0] != "/" else {})} for rack in RACKS]
     for one in (*fabric["switches"].values(), *fabric["hosts"].values()):
-        one |= chance.choice([{}, {"site": "a"}, *racks])
+        one |= chance.choice([{}, {"site": "a"}, {"site": "eu/c"}, *racks])
         for place in filter(None, (one.get("site"), one.get("rack"))):
             fabric["places"][place] = {"use": "open", "reason": "open"}
     return fabric
