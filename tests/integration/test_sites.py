@@ -138,8 +138,6 @@ async def test_a_drain_goes_on_after_a_restart_and_the_site_may_be_powered_off(t
     assert not await alarms(two), "the ports of a drained host that is off are no fault"
 
 
-
-
 async def test_the_pictures_are_told_where_all_stands_and_how_it_is_used(two: Orchestra) -> None:
     await use(two, "cordon", "south/r1", "cordoned", reason="new fans")
     for fabric in (await two.ask("fabric.show"), (await two.ask("view.show"))["fabric"]):
