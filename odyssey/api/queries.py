@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict
 from typing import Any
@@ -124,10 +124,7 @@ class Queries:
 
     def _network(self, platform: str, network: str) -> Answer:
         declared = self._view.documents[f"platform/{platform}"]["networks"][network]
-        phases = [
-            node["phase"] for node in self._view.values("node/")
-            if (node["platform"], node["network"]) == (platform, network)
-        ]  # fmt: skip
+        phases = [node.phase for node in self._view.state().nodes_of(f"{platform}/{network}")]
         scale = declared.get("scale", {})
         return {
             "platform": platform, "network": network, "subnet": declared["subnet"], "vlan": declared["vlan"],
@@ -168,17 +165,23 @@ class Queries:
         agents = {peer.name: peer for peer in self._hub.peers() if peer.role == "agent"}
         ended = {one.identity.name: one for one in self._hub.shut_out() if one.identity.role == "agent"}
         names = sorted({*known, *agents, *ended})
-        return [self._host(name, known.get(name), agents.get(name), ended.get(name)) for name in names]
+        held: defaultdict[str, defaultdict[str, list[Answer]]] = defaultdict(lambda: defaultdict(list))
+        for kind, where in (("node", "host"), ("machine", "within"), ("fenced", "host")):
+            for document in self._view.values(f"{kind}/"):
+                held[document[where]][kind].append(document)
+        return [self._host(name, known.get(name), agents.get(name), ended.get(name), held[name]) for name in names]
 
-    def _host(self, name: str, declared: Host | None, peer: PeerInfo | None, ended: Certificate | None) -> Answer:
+    def _host(
+        self, name: str, declared: Host | None, peer: PeerInfo | None, ended: Certificate | None,
+        held: Mapping[str, list[Answer]],
+    ) -> Answer:  # fmt: skip
         shown = ended if peer is None else peer.certificate
         certificate = {"ends": shown.ends, "days": shown.days_left(time.time())} if shown is not None else None
-        nodes = [node for node in self._view.values("node/") if node["host"] == name]
-        machines = [one for one in self._view.values("machine/") if one["within"] == name]
+        nodes, machines = held["node"], held["machine"]
         resources = [*map(self._resources, nodes), *machines]
         return {
             "host": name, "connected": peer is not None, "since": peer.since if peer else None,
-            "certificate": certificate, "inventory": declared is not None, **self._use(name),
+            "certificate": certificate, "inventory": declared is not None, **self._use(name, held["fenced"]),
             **_declared(declared), "nodes": sorted(node["node"] for node in nodes),
             **({"machines": [one["machine"] for one in machines]} if machines else {}),
             "used": {
@@ -187,10 +190,10 @@ class Queries:
             },
         }  # fmt: skip
 
-    def _use(self, host: str) -> Answer:
+    def _use(self, host: str, left: list[Answer]) -> Answer:
         """How a host is used, and what may still run there since it was lost."""
         use = self._view.state().use(host)
-        fenced = [node["name"] for node in self._view.values("fenced/") if node["host"] == host]
+        fenced = [node["name"] for node in left]
         return {
             "use": use.use, "useReason": use.text if isinstance(use, PlaceUse) else use.reason, "fenced": fenced,
             "cut": self._cut().get(host),

@@ -49,6 +49,8 @@ SOON = 0.5
 """Seconds between two looks while something only takes its time."""
 PAUSE = 0.05
 """Seconds between two looks, however many events come."""
+REST = 5
+"""And so many times as long as the last decision took: in a large cluster looks leave the processor to the work."""
 REFUSED_SECONDS = 30.0
 """For how long it is told that there was no room."""
 FETCH_SECONDS = 600.0
@@ -85,6 +87,7 @@ class Decider:
         self._condemned: set[str] = set()
         self._outlook: Outlook | None = None
         self._rests: dict[str, float] = {}
+        self._took = 0.0
         self._began = time.time()
         self._held: dict[str, float] = {}
         self._left: Mapping[str, Left] = {}
@@ -104,7 +107,7 @@ class Decider:
                     await self.once()
                 except Exception:  # the loop must outlive whatever one round meets
                     _log.exception("deciding failed; trying again in %g s", self._interval)
-                await asyncio.sleep(PAUSE)
+                await asyncio.sleep(max(PAUSE, REST * self._took))
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(min(self._interval, SOON) if self._engine.waits else self._interval):
                         await self._news.wait()
@@ -129,7 +132,9 @@ class Decider:
         if self._engine.halt.why() or self._engine.gathering(outlook.state):
             self._excuse()
             return
+        begun = time.thread_time()
         found, self._needs = tend(outlook, decide(outlook), self._needs)
+        self._took = time.thread_time() - begun
         self._held |= dict.fromkeys(found.held, outlook.now)
         busy = {key for key in outlook.state.networks if network_document(key) in outlook.state.reserved}
         self._engine.waits = {key: why for key, why in self._engine.waits.items() if key in busy} | dict(found.waits)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cache
 from ipaddress import IPv4Address
 
 from odyssey.model.faults import fault, network_path
@@ -19,7 +20,7 @@ from odyssey.model.keeping import kept_site, site_name, site_text, together
 from odyssey.model.machines import Machine, Shape
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
-from odyssey.model.state import STANDBY
+from odyssey.model.state import STANDBY, NodeState
 from odyssey.planning.images import Image
 from odyssey.planning.separation import Separation
 from odyssey.planning.steps import PlanRefused
@@ -102,10 +103,12 @@ def rooms(snapshot: Snapshot) -> dict[str, Room]:
         room.networks = found[room.host.metal].networks
     for machine in (*snapshot.machines.values(), *snapshot.booting.values()):
         found[machine.within].hold(machine)
+    made = cache(snapshot.made)
     for node in (*snapshot.nodes.values(), *snapshot.pending.values()):
-        if node.host in found:
-            found[node.host].take(node.key, snapshot.definition(node))
-            found[node.host].standby[node.key] += node.phase == STANDBY
+        if (host := found.get(node.host)) is not None:
+            host.take(key := node.key, made(key, node.revision))
+            if node.phase == STANDBY:
+                host.standby[key] += 1
     return found
 
 
@@ -147,8 +150,7 @@ class Allocator:
         self._taken = set(snapshot.taken_addresses())
         self._pools: dict[str, AddressPool] = {}
         self._rooms = rooms(snapshot)
-        self._nodes: dict[str, dict[IPv4Address, str]] = {}
-        self._spread = _Spread()
+        self._spreads: dict[str, _Spread] = {}
         self._left: dict[tuple[str, str], dict[str, Volume]] = {}  # what nodes left, by host and node
         for host in snapshot.holdings:
             for name, volume in (snapshot.volumes_of(host) or {}).items():
@@ -156,10 +158,19 @@ class Allocator:
         self._sites: dict[str, str | None] = {}  # by platform, of its networks that keep together
         self.left_out: Mapping[str, str] = {}
         """What spoke against the other hosts when the last node was placed."""
-        for node in (*snapshot.nodes.values(), *snapshot.pending.values()):
-            self._nodes.setdefault(node.key, {})[node.address] = node.within or node.host
-            if node.host in self._rooms:
-                self._spread.take(self._rooms[node.host].host, node.key, node.revision)
+
+    def _standing(self, network: Network) -> list[NodeState]:
+        """The nodes that a network had, or was about to have, before any was placed here."""
+        pending = (node for node in self._snapshot.pending.values() if node.key == network.key)
+        return [*self._snapshot.nodes_of(network.key), *pending]
+
+    def _spread(self, network: Network) -> _Spread:
+        if network.key not in self._spreads:
+            self._spreads[network.key] = _Spread()
+            for node in self._standing(network):
+                if node.host in self._rooms:
+                    self._spreads[network.key].take(self._rooms[node.host].host, node.key, node.revision)
+        return self._spreads[network.key]
 
     def place(self, network: Network, node: str, image: Image, home: str | None) -> tuple[str, IPv4Address]:
         """The host and the address of a new node. Raises PlanRefused with the numbers of each host.
@@ -177,7 +188,7 @@ class Allocator:
                 continue
             lacks, foreign = name not in image.holders, self._separation.foreign(name, network)
             pull = lacks and not image.shared  # a registry may be far, or down
-            crowd = self._spread.crowd(room.host, network)
+            crowd = self._spread(network).crowd(room.host, network)
             full = room.standby[network.key], room.nodes, room.used()  # one host shall not take all standby nodes along
             ranks[name] = (pull, foreign, crowd, (name, node) not in self._left, lacks, *full, name)
         if network.keep and ranks:
@@ -196,7 +207,7 @@ class Allocator:
             expected = f"a free address for {node}; all are in use or held by open transactions"
             raise PlanRefused(fault(network_path(network.name, "subnet"), str(network.subnet), expected))
         room.take(network.key, network)
-        self._spread.take(room.host, network.key, network.revision)
+        self._spread(network).take(room.host, network.key, network.revision)
         others = {name: "has to pull the image first" for name, rank in ranks.items() if rank[0] > best[0]}
         self.left_out = reasons | others
         return room.host.name, address
@@ -267,7 +278,7 @@ class Allocator:
 
     def _pool(self, network: Network) -> AddressPool:
         if network.key not in self._pools:
-            used: dict[IPv4Address, str] = self._nodes.get(network.key, {})
+            used = {node.address: node.within or node.host for node in self._standing(network)}
             held = sorted(address for address in self._taken.difference(used) if address in network.subnet)
             self._pools[network.key] = AddressPool(network.subnet, used, held, network.reserved)
         return self._pools[network.key]

@@ -71,7 +71,8 @@ def _compare(
 
     `changed` tells of a change what both descriptions do not.
     """
-    for name in sorted(before.keys() | after.keys(), key=_natural):
+    same = {name for name, one in after.items() if name in before and before[name] is one}
+    for name in sorted((before.keys() | after.keys()) - same, key=_natural):
         if name not in before:
             yield Change("+" if gone is None else "~", kind, name, describe(after[name]))
         elif name not in after:

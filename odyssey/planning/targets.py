@@ -98,6 +98,8 @@ def fresh(snapshot: Snapshot, network: Network, count: int) -> tuple[int, ...]:
     They are fewer where a node with a volume is about to stop or to start anew: another name would mean other data.
     A cluster without a member takes no others before one is back, or they would found it anew.
     """
+    if count <= 0:
+        return ()
     taken, state = snapshot.taken_names(), snapshot.networks.get(network.key)
     names = set(state.returning) if state is not None else set()
     names.difference_update(node.name for node in ready(snapshot, network))  # those are admitted before any starts
@@ -108,7 +110,7 @@ def fresh(snapshot: Snapshot, network: Network, count: int) -> tuple[int, ...]:
     free = free_ordinals(network.platform, network.name, taken.union(names))
     down = network.peers and state is not None and state.returning and not snapshot.admitted(network.key)
     found = (*(one for one in back if one is not None), *islice(free, 0 if down else max(0, count - len(names))))
-    return found[: max(0, count)]
+    return found[:count]
 
 
 def names_of(network: Network, ordinals: Collection[int]) -> tuple[str, ...]:
