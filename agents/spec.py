@@ -9,6 +9,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Literal
 
 import schemas
@@ -134,7 +135,7 @@ class Attachment:
         return self.link == "up" or phase == "admitted"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class NodeSpec:
     """One node of this host. `document` is the node-spec it was read from.
 
@@ -233,7 +234,7 @@ class NodeSpec:
         nodes = self.neighbours.get("peers", {}).get("nodes", ())
         return tuple(node[family] for node in nodes for family in ("address", "address6") if family in node)
 
-    @property
+    @cached_property
     def told(self) -> str:
         """A short name of what its neighbours file says of others."""
         own = ("node", "revision", "draining", "member")

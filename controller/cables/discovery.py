@@ -29,6 +29,8 @@ _log = logging.getLogger(__name__)
 AGES = 3
 #: How long a signature stays good, at least: agents tell what they heard, and may take their time.
 SIGNATURE_SECONDS = 15.0
+#: How often in an interval all cables are judged at most, however many switches there are.
+TELLINGS = 2
 KEY_BYTES = 32
 Publish = Callable[[str, Mapping[str, Any]], None]
 
@@ -69,6 +71,7 @@ class Discovery:
         self._signer = Signer(secrets.token_bytes(KEY_BYTES), int(1000 * max(self.interval * AGES, SIGNATURE_SECONDS)))
         self._heard: dict[SwitchPort, _Lately] = {}
         self._told: frozenset[str] = frozenset()
+        self._next_telling = 0.0
         self._counted: dict[SwitchPort, int] = {}  # packets that a port had received which never heard an announcement
         self.liveness = Liveness()
         self._closer = Closer(self.liveness, self.ports)
@@ -104,7 +107,9 @@ class Discovery:
         await self._learn_trunks(name, channel, inventory)
         self.liveness.count(inventory, name, announced, self.ports.down())
         await self._closer.tend(name, channel, inventory, time.monotonic())
-        self._tell()
+        if (now := time.monotonic()) >= self._next_telling:
+            self._next_telling = now + self.interval / TELLINGS
+            self._tell()
 
     async def _announce(self, name: str, channel: Channel, inventory: Inventory) -> None:
         """Let each port send a frame as large as the fabric's MTU allows and then a small one.
