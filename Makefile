@@ -2,7 +2,7 @@
 # Everything a newcomer may type. The targets install what they need (Debian 12, as root); a second run is instant.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-tests setup-deb lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state bench-install bench-web pictures vendor lab-up lab-down bare-up bare-down deb host-image release lock clean
+.PHONY: help setup setup-tests setup-deb lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state bench-sites bench-install bench-web pictures vendor lab-up lab-down bare-up bare-down deb host-image release lock clean
 PY := .venv/bin/python
 PYTEST := $(PY) -m pytest --dist loadgroup --no-loadscope-reorder --numprocesses
 # Tests start thousands of short processes, which would compile everything each time.
@@ -81,6 +81,10 @@ bench-scaling: setup-tests ## admission, waking and a step of load, beside Docke
 bench-state: setup ## commits on three stores, takeover, a large cluster; BENCH_REPORT=FILE writes JSON, QUICK=1 is small
 	@.ci/install postgresql
 	@$(PY) -m tests.bench.state $(if $(BENCH_REPORT),--report $(BENCH_REPORT)) $(if $(QUICK),--quick)
+
+bench-sites: setup ## two sites of up to 40 switches, 120 hosts and 4,000 nodes; BENCH_REPORT=FILE writes JSON, QUICK=1 is small
+	@.ci/install postgresql
+	@$(PY) -m tests.bench.sites $(if $(BENCH_REPORT),--report $(BENCH_REPORT)) $(if $(QUICK),--quick)
 
 bench-install: setup-tests ## how long docs/install.md takes, typed into machines that boot systemd
 	@$(PY) -m tests.bench.install

@@ -52,8 +52,9 @@ class Orchestrator:
 
     def __init__(self, folder: Path, url: str | None, authority: CertificateAuthority) -> None:
         self.folder, self.socket, self.pid = folder, folder / "odysseyd.sock", 0
+        self.port = free_port()
         authority.issue("orchestrator", folder.name, folder / "pki")
-        own = {"cluster": "lab", "name": folder.name, "tls_listen": f"127.0.0.1:{free_port()}"}
+        own = {"cluster": "lab", "name": folder.name, "tls_listen": f"127.0.0.1:{self.port}"}
         own |= {"state_dir": str(folder), "pki_dir": str(folder / "pki")}
         store = {"backups": 0, **({"url": url, "lease": LEASE} if url else {})}
         (config := folder / "odysseyd.toml").write_text(toml({"odysseyd": own, "store": store}), encoding="utf-8")
