@@ -69,7 +69,7 @@ def test_each_card_is_in_the_slot_by_which_the_host_image_names_it_also_when_one
     (b"QFI\xfb", 0, 1 << 30, 4, "needs another file"),
     (b"QFI\xfb", 0, 3 << 29, 0, "holds a disk of 1.5 GiB"),
 ])  # fmt: skip
-def test_an_image_is_judged_by_its_header(magic: bytes, backing: int, size: int, features: int, why: str | None) -> None:
+def test_the_header_of_an_image(magic: bytes, backing: int, size: int, features: int, why: str | None) -> None:
     header = struct.pack(">4sIQIIQ", magic, 3, backing, 0, 16, size).ljust(72, b"\0") + struct.pack(">Q", features)
     found = unfit(header, 1)
     assert (found and found.partition(";")[0]) == why
