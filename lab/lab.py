@@ -219,7 +219,8 @@ class Lab:
         many network cards do without power.
         """
         namespace = self.settings.netns(host)
-        gone = [topology.MANAGEMENT_NIC] if carrier else [name for name in netns.links(namespace) if name != "lo"]
+        cables = [name for name, link in netns.links(namespace).items() if "link_netnsid" in link]
+        gone = [name for name in cables if name.startswith("mgmt") or not carrier]
         netns.ip(namespace, *(f"link del {name}" for name in gone))
         for pid in netns.processes(namespace):
             processes.send(pid, signal.SIGKILL)
