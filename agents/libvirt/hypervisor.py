@@ -26,6 +26,7 @@ Ask = Callable[[str, Json, float], Awaitable[Json]]
 """Calls odysseyd: method, parameters, seconds. Raises RpcError."""
 ASK_TIMEOUT, ASK_PAUSE = 10.0, 1.0  # seconds for one question to odysseyd, and between two
 VOTE_MARGIN = 5.0  # seconds before the deadline at which the no is sent, so that its reason arrives
+_STRAY = "if this host was given up since, see docs/machines.md for what it has to forget"
 
 _log = logging.getLogger(__name__)
 
@@ -73,7 +74,7 @@ class Hypervisor:
                 if (standing := self._machines.get(who.name)) is not None:
                     if standing.who == who and standing.lasting:
                         return
-                    raise MachineError(f"it is there already, from transaction {standing.who.tx}")
+                    raise MachineError(f"it is there already, from transaction {standing.who.tx}; {_STRAY}")
                 waiting[0] = "libvirt has not started it"
                 await self._clear_the_way(who, spec)
                 token = (await self._answer("machine.token", who, waiting))["token"]
