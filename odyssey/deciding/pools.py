@@ -14,6 +14,7 @@ from odyssey.deciding.decide import Decision, Decisions
 from odyssey.deciding.outlook import Outlook, Tries
 from odyssey.deciding.recommendations import Recommendation
 from odyssey.deciding.scaling import Window
+from odyssey.model.keeping import kept
 from odyssey.model.machines import Machine
 from odyssey.model.naming import machine_document
 from odyssey.model.platform import Network
@@ -35,10 +36,14 @@ STALE = 30.0
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """What a pool that scales by itself was asked for lately, while its count was `count`."""
+    """What a pool that scales by itself was asked for lately, while its count was `count`.
+
+    `planned` are the machines that it lacks now, with their hypervisors.
+    """
 
     window: Window
     count: int
+    planned: Mapping[str, str]
 
 
 @dataclass
@@ -62,7 +67,7 @@ def tend(outlook: Outlook, nodes: Decisions, before: Mapping[str, Need]) -> tupl
         name = roster.pool.name
         if roster.automatic(outlook.now):
             needs[name] = _need(roster, homeless, before.get(name), outlook.now)
-            if (scaled := _scaled(roster, needs[name].window)) is not None:
+            if (scaled := _scaled(roster, needs[name])) is not None:
                 found.goals.append(scaled)
                 continue
         _grow(outlook, roster, hypervisors, found)
@@ -133,8 +138,8 @@ def _shrink(outlook: Outlook, roster: Roster, found: _Found) -> None:
         why = roster.outdated(machine) or reason
         found.goals.append(Decision(LeaveGoal(machine.name, True, why), why, f"machine {machine.name}"))
     if surplus > len(free):
-        kept = ", ".join(one.name for one in roster.staying if one.name in roster.volumes)
-        found.waits[roster.subject] = f"{reason}, and volumes lie on {kept} (odysseyctl volume ls)"
+        names = ", ".join(one.name for one in roster.staying if one.name in roster.volumes)
+        found.waits[roster.subject] = f"{reason}, and volumes lie on {names} (odysseyctl volume ls)"
     decided = {one.subject for one in found.goals}
     for machine in (one for one in roster.leaving if f"machine {one.name}" not in decided):
         if not _can_go(roster, machine):
@@ -156,7 +161,8 @@ def _homeless(outlook: Outlook, waits: Mapping[str, str]) -> Iterator[Network]:
         nodes = [*state.nodes_of(key, ADMITTED, STANDBY), *(one for one in state.pending.values() if one.key == key)]
         placed = sum(network.stateful or not state.leaves(node.host) for node in nodes)
         short = wanted.count + network.scale.standby - placed - len(wanted.returning)
-        yield from [network] * (short if network.stateful else max(1, short))  # an update needs one beside the others
+        short = short if network.stateful else max(1, short)  # an update needs one beside the others
+        yield from [kept(state, network)] * short
 
 
 def _need(roster: Roster, homeless: list[Network], before: Need | None, now: float) -> Need:
@@ -165,14 +171,15 @@ def _need(roster: Roster, homeless: list[Network], before: Need | None, now: flo
     assert scale is not None
     used = {one.name for one in roster.staying if roster.nodes[one.name] or one.name in roster.volumes}
     able = [one.name for one in roster.staying if state.reachable(one.name) and state.closed(one.name) is None]
-    idle = len(roster.staying) - len(used.union(able))
     able += [one.name for one in (*roster.booting, *roster.leaving)]
-    waiting, hopeless = len(homeless), set[str]()
+    waiting, hopeless, planned = len(homeless), set[str](), dict[str, str]()
     for network in [*homeless]:
         name = next((one for one in able if hypervisors.rooms[one].fits(network)), None)
         if name is None and network.key not in hopeless and len(able) < scale.max:
             try:
-                able.append(name := hypervisors.place(roster.pool, network=network).name)
+                machine = hypervisors.place(roster.pool, network=network)
+                able.append(name := machine.name)
+                planned[name] = machine.within
             except PlanRefused:
                 hopeless.add(network.key)
         if name is not None:
@@ -181,21 +188,22 @@ def _need(roster: Roster, homeless: list[Network], before: Need | None, now: flo
             homeless.remove(network)
     housed = waiting - len(homeless)
     rule = f"{plural(housed, 'node')} without room" if housed else "the nodes that it holds"
-    # Machines that nobody can use take their place in the count, until they go or are well again.
-    asked = Recommendation(rule, "room", len(used) + (idle if housed else 0), None, scale.up_after, scale.down_after)
+    # Empty machines in which those nodes do not fit take their place in the count, until they go.
+    needed = len(used.union(one.name for one in roster.staying)) if planned else len(used)
+    asked = Recommendation(rule, "room", needed, None, scale.up_after, scale.down_after)
     window = Window.after(before.window if before else None, asked, now, STALE)
     if not roster.reached or (before is not None and roster.wanted.count > before.count):
         window = replace(window, blind=now)  # a new machine gets its whole time to be needed
-    return Need(window, roster.wanted.count)
+    return Need(window, roster.wanted.count, planned)
 
 
-def _scaled(roster: Roster, window: Window) -> Decision | None:
+def _scaled(roster: Roster, need: Need) -> Decision | None:
     """The rule of networks: the least that was asked for during `upAfter`, the most during `downAfter`."""
-    count, asked = roster.wanted.count, window.newest
+    count, window, asked = roster.wanted.count, need.window, need.window.newest
     if (wanted := roster.pool.clamp(window.least)) > count:
         reason = f"{plural(wanted, 'machine')} for {asked.rule}"
     elif (wanted := roster.pool.clamp(window.most)) < count and window.keeps(count) <= 0:
         reason = f"no more than {plural(window.most, 'machine')} held a node in {math.ceil(asked.down_after)} s"
     else:
         return None
-    return Decision(PoolGoal(roster.pool.name, wanted, None, reason), reason, f"pool {roster.pool.name}")
+    return Decision(PoolGoal(roster.pool.name, wanted, None, reason, need.planned), reason, f"pool {roster.pool.name}")

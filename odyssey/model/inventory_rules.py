@@ -19,6 +19,7 @@ from odyssey.model.fabric_rules import (
 from odyssey.model.faults import by_path, fault
 from odyssey.model.inventory import Fabric, Inventory, SwitchPort
 from odyssey.model.name_rules import zone_faults
+from odyssey.model.places import SITE
 from odyssey.model.pool_rules import pool_faults
 from odyssey.model.snapshot import Snapshot
 from rdmp.roles import reserved_role
@@ -36,6 +37,7 @@ def inventory_faults(inventory: Inventory, snapshot: Snapshot) -> tuple[Fault, .
         *owned_faults(inventory, _ports(inventory)),
         *agent_faults(inventory, snapshot),
         *_host_faults(inventory),
+        *_site_faults(inventory),
         *attachment_faults(inventory),
         *carried_faults(inventory.fabric, snapshot),
         *pool_faults(inventory, snapshot),
@@ -94,6 +96,14 @@ def _host_faults(inventory: Inventory) -> Iterator[Fault]:
             if attachment.nic in nics:
                 yield fault(f"$.hosts.{name}.attachments[{number}].nic", attachment.nic, "each NIC once")
             nics.add(attachment.nic)
+
+
+def _site_faults(inventory: Inventory) -> Iterator[Fault]:
+    labels = {f"$.hosts.{name}": host.labels for name, host in inventory.hosts.items()}
+    labels |= {f"$.fabric.switches.{name}": switch.labels for name, switch in inventory.fabric.switches.items()}
+    for path, its in labels.items():
+        if "/" in its.get(SITE, ""):
+            yield fault(f"{path}.labels.{SITE}", its[SITE], "a name without a slash, which parts a site from a rack")
 
 
 def _change_faults(inventory: Inventory, snapshot: Snapshot) -> Iterator[Fault]:

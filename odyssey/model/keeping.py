@@ -7,6 +7,7 @@ It is not stored: it follows from where their volumes and nodes are, and each no
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 
 from odyssey.model.hosts import DRAINING
 from odyssey.model.inventory import Host
@@ -47,3 +48,9 @@ def kept_site(state: Snapshot, platform: str) -> str | None:
         if any(state.use(name).use != DRAINING and not state.stranded(name) for name in there):
             return site
     return None
+
+
+def kept(state: Snapshot, network: Network) -> Network:
+    """The same network with the site that it keeps to among the labels that its hosts must have."""
+    site = kept_site(state, network.platform) if network.keep else None
+    return replace(network, labels={**network.labels, SITE: site}) if site else network

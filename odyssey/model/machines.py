@@ -87,10 +87,14 @@ class Pool:
 
 @dataclass(frozen=True, slots=True)
 class PoolState:
-    """How many machines a pool shall have, since `at` (RFC 3339) and by the word of `by`. `hold` may have ended."""
+    """How many machines a pool shall have, since `at` (RFC 3339) and by the word of `by`. `hold` may have ended.
+
+    Where it has grown for nodes, `planned` has the hypervisor of each machine for them: not on all would they fit.
+    """
 
     count: int
     hold: Hold | None = None
+    planned: Mapping[str, str] = field(default_factory=dict, compare=False)
     at: str = field(default="", compare=False)
     by: str = field(default="", compare=False)
 
@@ -98,7 +102,7 @@ class PoolState:
     def parse(cls, document: Mapping[str, Any]) -> PoolState:
         """Parse the document ``pool/<name>``."""
         hold = Hold(**document["hold"]) if document.get("hold") else None
-        return cls(document["count"], hold, document.get("at", ""), document.get("by", ""))
+        return cls(document["count"], hold, document["planned"], document["at"], document["by"])
 
     def document(self) -> dict[str, Any]:
         """The document ``pool/<name>``."""

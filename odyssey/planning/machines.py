@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from odyssey.model.faults import fault
 from odyssey.model.holdings import Holdings
+from odyssey.model.keeping import kept
 from odyssey.model.machines import Machine, Pool, PoolState
 from odyssey.model.naming import fenced_document, host_document, machine_document, pool_document
 from odyssey.model.platform import Network
@@ -56,6 +57,8 @@ class Hypervisors:
             need = f"a machine of {pool.shape.cpus} cpus and {pool.shape.memory} MiB"
             told = "; ".join(f"{host}: {reason}" for host, reason in reasons.items()) or "there is no hypervisor"
             raise PlanRefused(fault(f"$.pools.{pool.name}", need, f"a hypervisor that can take it; {told}"))
+        planned = Roster(self._snapshot, pool).wanted.planned
+        able = [at for name, at in planned.items() if name not in self.rooms and at in able][:1] or able
         within = min(able, key=lambda name: ([crowd[one] for one in self._places(name)], self.rooms[name].used(), name))
         names = (f"{within}-{pool.name}{number}" for number in itertools.count(1))
         machine = Machine(next(name for name in names if name not in self._taken), pool.name, within, pool.shape)
@@ -88,7 +91,8 @@ def with_room_for(snapshot: Snapshot, network: Network) -> Snapshot | None:
         if scale is None or not roster.automatic(snapshot.time) or len(roster.staying) >= scale.max:
             continue
         try:
-            machine = next(iter(roster.booting), None) or Hypervisors(snapshot).place(roster.pool, network=network)
+            machine = next(iter(roster.booting), None)
+            machine = machine or Hypervisors(snapshot).place(roster.pool, network=kept(snapshot, network))
         except PlanRefused:
             continue
         return replace(

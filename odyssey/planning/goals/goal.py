@@ -93,10 +93,12 @@ def _grown(snapshot: Snapshot, goal: Goal, refused: Builder) -> Plan | None:
             return None
         imagined = larger
         builder = Builder(imagined, refused.options)
-        names = sorted({one.pool for name, one in imagined.machines.items() if name not in snapshot.machines})
+        new = [one for name, one in imagined.machines.items() if name not in snapshot.machines]
+        names = sorted({one.pool for one in new})
         for roster in (one for one in Roster.all(imagined) if one.pool.name in names):
-            wanted = max(roster.wanted.count, len(roster.staying))
-            count(builder, roster.pool, PoolState(wanted), "nodes find no room")
+            planned = {one.name: one.within for one in new if one.pool == roster.pool.name}
+            wanted = PoolState(max(roster.wanted.count, len(roster.staying)), planned=planned)
+            count(builder, roster.pool, wanted, "nodes find no room")
         builder.wait(WatchStep(pools=tuple(names)))
         builder.notes.append("nodes find no room without more machines; once those are there, the rest is planned anew")
         with contextlib.suppress(PlanRefused):

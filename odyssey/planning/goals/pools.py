@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from odyssey.model.faults import fault
@@ -44,12 +44,13 @@ class PoolGoal(Goal):
     count: int
     hold: Mapping[str, Any] | None = None
     reason: str = ""
+    planned: Mapping[str, str] = field(default_factory=dict)
 
     def plan(self, builder: Builder) -> Iterable[str]:
         roster = Roster(builder.now, existing_pool(builder.now, self.pool))
         if not self.reason and (faults := list(self._objections(roster))):
             raise PlanRefused(*faults)
-        wanted = PoolState(self.count, Hold(**self.hold) if self.hold else None)
+        wanted = PoolState(self.count, Hold(**self.hold) if self.hold else None, self.planned)
         if self.reason and not roster.automatic(builder.now.time):  # somebody has spoken meanwhile
             return ()
         if wanted != roster.wanted or not (roster.reached or self.reason):  # to say it again tries again

@@ -199,6 +199,7 @@ def test_the_count_of_the_inventory_counts_only_when_it_changes() -> None:
         (lambda one: one["pools"]["vm"].update(labels={"site": "a"}), "$.pools.vm.labels.site", "by themselves"),
         (lambda one: one["pools"]["vm"].update(scale={"min": 3, "max": 2}), "$.pools.vm.scale.min", "at most"),
         (lambda one: one["pools"]["vm"].update(scale={"min": 2, "max": 2}), "$.pools.vm.count", "from scale.min"),
+        (lambda one: one["hosts"]["h1"].update(labels={"site": "a/b"}), "$.hosts.h1.labels.site", "without a slash"),
     ],
 )
 def test_an_inventory_is_refused_that_machines_cannot_stand_on(change: Any, path: str, words: str) -> None:
@@ -290,6 +291,23 @@ def test_a_pool_grows_by_as_many_machines_as_nodes_need_and_shrinks_when_they_ar
     assert len(cluster.world.state.machines) == 3, "not before downAfter"
     cluster.go(30)
     assert not cluster.world.state.machines
+
+
+@pytest.mark.parametrize("placement", [{"labels": {"pool": "vm", "site": "a"}}, INSIDE["placement"] | {"keep": "site"}])
+@pytest.mark.parametrize("by_call", [False, True])
+def test_a_pool_grows_where_the_nodes_may_stand(placement: Json, by_call: bool) -> None:
+    document = pooled(("h2", "h3"), count=1, scale={"max": 3})
+    document["hosts"]["h2"]["labels"], document["hosts"]["h3"]["labels"] = {"site": "a"}, {"site": "b"}
+    cluster = cluster_of(document, app=network(1, placement=placement))
+    if by_call:
+        state = cluster.world.state
+        ahead = plan(state, wishes.scale_network("shop", "app", 5).goal(state), PlanOptions(grow=True)).ahead()
+        assert ahead is not None
+        cluster.world.carry_out(ahead.steps[0])
+    else:
+        want(cluster, 5)
+    cluster.go(20)
+    assert sorted(cluster.world.state.machines) == ["h2-vm1", "h2-vm2"]
 
 
 def test_a_pool_does_not_grow_for_what_no_machine_would_mend() -> None:
