@@ -18,8 +18,8 @@ FILES = Path(__file__).with_name("host")
 """Laid over Debian's files."""
 DEBIANS = (
     "apparmor", "busybox-static", "ca-certificates", "dbus", "docker.io", "e2fsprogs", "fdisk", "grub-pc-bin",
-    "iproute2", "kmod", "linux-image-cloud-amd64", "python3", "rsync", "systemd-sysv", "systemd-timesyncd",
-    "tiny-initramfs", "udev",
+    "iproute2", "kmod", "linux-image-cloud-amd64", "python3", "rsync", "systemd-resolved", "systemd-sysv",
+    "systemd-timesyncd", "tiny-initramfs", "udev",
 )  # fmt: skip
 OURS = ("odyssey", "odyssey-agent")
 SLOTS = {"mgmt0": 0x03, **{f"nic{number}": 0x10 + number for number in range(8)}}
@@ -44,7 +44,7 @@ version=$(ls /lib/modules)
 mktirfs -o "/boot/initrd.img-$version" -m no -M no --include-modules=virtio_pci,virtio_blk "$version"
 grub-mkimage --format=i386-pc --prefix=/boot --config=/tmp/grub.cfg --output=/tmp/core.img \
     biosdisk part_msdos ext2 linux
-systemctl enable systemd-networkd odyssey-agent
+systemctl enable systemd-networkd systemd-resolved systemd-timesyncd odyssey-agent
 # Nobody can sign in at the console, and a machine is replaced, not upgraded.
 systemctl mask getty.target serial-getty@ttyS0.service apt-daily.timer apt-daily-upgrade.timer e2scrub_reap.service
 # Each of these costs seconds under software emulation. Docker loads its profile of AppArmor by itself.
@@ -54,7 +54,7 @@ systemctl set-default multi-user.target
 rm -f /etc/hostname /etc/ssh/ssh_host_* /var/lib/dbus/machine-id /var/lib/systemd/random-seed
 rm -rf /etc/apt/sources.list /etc/apt/sources.list.d/* /etc/apt/apt.conf.d/99mmdebstrap
 : > /etc/machine-id
-: > /etc/resolv.conf
+ln -sf /run/systemd/resolve/resolv.conf /etc/resolv.conf
 printf '127.0.0.1 localhost\\n::1 localhost\\n' > /etc/hosts
 """
 _HOST_KEYS = "[Service]\nExecStartPre=\nExecStartPre=ssh-keygen -A\n"
