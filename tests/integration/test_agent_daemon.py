@@ -69,9 +69,10 @@ class Site:
         """What the agent is started by."""
         self.port = 0
         self.handler = Echo()
+        self.limits = FAST
 
     async def open(self) -> None:
-        self.hub = Hub(self.files.identity(), self.log, self.events, self.handler, 1, "i1", FAST)
+        self.hub = Hub(self.files.identity(), self.log, self.events, self.handler, 1, "i1", self.limits)
         self.port = await self.hub.serve_tls("127.0.0.1", 0, self.files.server_context())
         context = enrol_context(self.files.cert, self.files.key)
         self.enrol = EnrolServer(self.authority, self.tokens, context)

@@ -52,6 +52,7 @@ class Hypervisor(Site):
         super().__init__(folder, host)
         self.libvirt, self.table = libvirt, {**libvirt.table, "stop_grace": 0.5}
         self.handler = self.odysseyd = Odysseyd()
+        self.limits = replace(self.limits, heartbeat=PATIENCE)  # while a test waits for virsh, the hub is silent
         (kept,) = re.findall(r"^CapabilityBoundingSet=(.*)$", UNIT, re.MULTILINE)
         bounds = ",".join(["-all", *(f"+{name.removeprefix('CAP_').lower()}" for name in kept.split())])
         self.wrapper = ("setpriv", f"--bounding-set={bounds}")
