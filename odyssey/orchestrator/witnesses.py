@@ -26,6 +26,8 @@ ANSWER_SECONDS = 1.0
 """How long an agent may take to tell how its nodes are: it asks nobody for that."""
 PATIENCE = 2
 """Questions in a row that an agent leaves without an answer until it counts as away."""
+MACHINE_PATIENCE = 10
+"""The same for a machine that is not found deaf, and for whoever has only just joined: both may be busy."""
 FABRIC_SECONDS = 2.0
 """How long the controller may take to tell how the ports are."""
 HEAR_SECONDS = 5.0
@@ -82,8 +84,10 @@ class Witnesses:
         except RpcTimeout:
             self._unanswered[host] += 1
             self._changed()  # it is asked again at once
-            if self._unanswered[host] >= PATIENCE:
-                self._drop(host, f"no answer to {PATIENCE} questions within {ANSWER_SECONDS:g} s each")
+            bare = self._view.documents.get("inventory", {}).get("hosts", {})
+            slow = host not in bare and host not in self._deaf
+            if (missed := self._unanswered[host]) >= (MACHINE_PATIENCE if slow else PATIENCE):
+                self._drop(host, f"no answer to {missed} questions within {ANSWER_SECONDS:g} s each")
             return {}
         except RpcError:
             return {}  # it is away by now, or of the version before

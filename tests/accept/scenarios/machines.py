@@ -54,7 +54,7 @@ class Pooled(World):
         super().__init__(lab, json.loads((EXAMPLE / "platform.json").read_bytes()))
         self.violations: list[str] = []
         self.folder = folder
-        self.image = Path()
+        self.image, self.url = Path(), URL
 
     def check(self, holds: bool, text: str) -> None:
         self.violations += [] if holds else [text]
@@ -80,6 +80,15 @@ class Pooled(World):
         command = [script("odysseyctl"), "--socket", str(self.lab.settings.unix_socket)]
         await asyncio.to_thread(run, [*command, "secret", "set", "shop/db-password"], stdin=secrets.token_hex(16))
 
+    async def hello(self, **web: Any) -> None:
+        """Apply the smallest example: an emulated machine needs minutes to take in an image of the shop."""
+        run(["tar", "-C", "/", "-chf", str(self.folder / "hello.tar"), "bin/busybox"])
+        self.lab.engines["h1"].api.import_rootfs(self.folder / "hello.tar", "hello:1")
+        document = json.loads((EXAMPLE.parent / "hello/platform.json").read_bytes())
+        document["networks"]["web"] |= {"health": {"type": "tcp", "port": 8080, "timeout": 10, "deadline": 120}, **web}
+        self.platform, self.url = "hello", "http://172.16.10.1:8080/"
+        await self.apply("platform", document)
+
     async def hosts_of(self, network: str) -> list[str]:
         return sorted(node["host"] for node in await self.nodes(network, "admitted"))
 
@@ -94,7 +103,7 @@ class Pooled(World):
         return int((self.lab.hypervisors[HOST].directory / f"run/qemu/odyssey-lab-{machine}.pid").read_bytes())
 
     def load(self, rate: float) -> Load:
-        return Load(self.lab.netns("edge"), [URL], rate=rate, timeout=20)
+        return Load(self.lab.netns("edge"), [self.url], rate=rate, timeout=20)
 
     async def stations(self) -> tuple[Station, ...]:
         """A node in a machine has the place where its frames leave that: the macvtaps on the hypervisor."""
@@ -117,7 +126,6 @@ class Machines(Scenario):
             world.image = await asyncio.to_thread(lab.hypervisor_up, HOST, note)
             await world.settled()
             await world.define()
-            await world.set_secret()
             return Report(await self.live(world, note), tuple(world.violations))
 
     @abstractmethod
@@ -199,6 +207,7 @@ class Comes(Machines):
         world.check("h3-vm1" in listed and "h3-vm2" in listed, f"host ls lacks a machine: {listed}")
         again = await asyncio.to_thread(_join_again, world, token)
         world.check("already used" in again, f"the token of h3-vm1 for a second time: {again}")
+        await world.set_secret()
         await world.apply("platform", world.document)
         placed = {name: await world.hosts_of(name) for name in ("lb", "app")}
         world.check(placed["app"] == ["h1", "h2", "h3-vm1", "h3-vm2"] and len(set(placed["lb"])) == 3, str(placed))
@@ -218,20 +227,18 @@ class Fails(Machines):
 
     async def live(self, world: Pooled, note: Note) -> Mapping[str, Any]:
         await world.define(scale={"max": 2, "downAfter": 20})
-        document = json.loads(json.dumps(world.document))
-        document["networks"]["lb"] |= {"placement": {"labels": {"pool": "vm"}}, "scale": {"count": 1}}
-        await world.apply("platform", document)
-        world.check(await world.hosts_of("lb") == ["h3-vm1"], "the pool has not grown for lb")
+        await world.hello(placement={"labels": {"pool": "vm"}}, scale={"count": 1})
+        world.check(await world.hosts_of("web") == ["h3-vm1"], "the pool has not grown for the node")
         note("the pool has grown by itself")
         begun = time.monotonic()
         processes.send(world.qemu("h3-vm1"), signal.SIGSTOP)
 
-        async def lb_on(*hosts: str) -> bool:
-            return await world.hosts_of("lb") == list(hosts)
+        async def node_on(*hosts: str) -> bool:
+            return await world.hosts_of("web") == list(hosts)
 
-        await until(lb_on, 120, lambda: "the node of the hung machine is fenced")
+        await until(node_on, 120, lambda: "the node of the hung machine is fenced")
         note(f"a hung machine was lost after {(lost := round(time.monotonic() - begun, 1))} s")
-        await until(lambda: lb_on("h3-vm2"), SLOW, lambda: "the node serves in a new machine")
+        await until(lambda: node_on("h3-vm2"), SLOW, lambda: "the node serves in a new machine")
         processes.send(world.qemu("h3-vm1"), signal.SIGKILL)
 
         async def back_and_gone() -> bool:
@@ -262,14 +269,15 @@ class Goes(Machines):
         by_hand.write_text(f"<domain type='qemu'><name>{STRANGER}</name>{small}</domain>", encoding="ascii")
         world.lab.virsh("define", str(by_hand))
         await world.scale(2)
-        await world.apply("platform", world.document)
+        await world.hello(scale={"count": 4, "max": 4})
+        world.check(await world.hosts_of("web") == ["h1", "h2", "h3-vm1", "h3-vm2"], "not each host has a node")
         async with world.load(20) as load:
             await load.reaches("start", 20)
             seconds = await world.scale(0)
             counts = await load.finish()
         note(f"the machines have gone after {seconds} s")
         world.violations += [f"lost: {text}" for text in counts.failures[:5]]
-        world.check(await world.hosts_of("app") == ["h1", "h1", "h2", "h2"], "the nodes are not on the bare hosts")
+        world.check(await world.hosts_of("web") == ["h1", "h1", "h2", "h2"], "the nodes are not on the bare hosts")
         self._nothing_left(world)
         await world.scale(1)
         world.lab.virsh("suspend", "odyssey-lab-h3-vm1")

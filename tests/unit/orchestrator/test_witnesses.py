@@ -82,6 +82,16 @@ async def test_an_agent_that_answers_nothing_twice_is_no_longer_waited_for(scrip
     assert script.dropped == ["h2"] and found.silent() == {"h2"}
 
 
+async def test_a_machine_may_be_slow_for_longer(script: Script) -> None:
+    found = asking(script)
+    script.connected.add("h3-vm1")
+    script.silent = {"h3-vm1"}
+    for _ in range(witnesses.MACHINE_PATIENCE):
+        assert not script.dropped
+        await found.health()
+    assert script.dropped == ["h3-vm1"]
+
+
 async def test_a_host_is_lost_when_its_cables_are_dead_too(script: Script) -> None:
     found = asking(script)
     script.connected = {"h1", "h3"}
