@@ -93,7 +93,8 @@ class NodeFiles:
         """Write what the container of `spec` sees; a newer neighbours document that stands already is kept."""
         folder = self._root / spec.node
         folder.mkdir(mode=0o700, exist_ok=True)
-        self.run_folder(spec.node).mkdir(mode=0o755, exist_ok=True)
+        self.run_folder(spec.node).mkdir(exist_ok=True)
+        self.run_folder(spec.node).chmod(0o755)  # for any user of the container, whatever the agent's umask is
         self.write_neighbours(spec)
         files = spec.container.get("files", {})
         if files:

@@ -228,7 +228,8 @@ class Daemons:
     def _agent(self, host: str) -> Process:
         directory = bootstrap.agent_directory(self._settings, host)
         words = ["odyssey-agent", "--config", str(directory / "agent.toml")]
-        return self._daemon(f"agent-{host}", directory, host, words, log=directory.parent / "agent.log")
+        process = self._daemon(f"agent-{host}", directory, host, words, log=directory.parent / "agent.log")
+        return replace(process, umask=0o077)  # as its unit has it
 
     def _daemon(self, name: str, directory: Path, place: str, words: list[str], log: Path | None = None) -> Process:
         program, *arguments = words

@@ -42,6 +42,8 @@ class Process:
     environment: Mapping[str, str] = field(default_factory=dict)
     writes_pidfile: bool = False
     """The process writes `pidfile` itself (dockerd)."""
+    umask: int = -1
+    """-1 keeps ours."""
 
 
 def start(process: Process) -> int:
@@ -60,6 +62,7 @@ def start(process: Process) -> int:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
+                umask=process.umask,
                 cwd="/",
                 env={**os.environ, **process.environment},
             )
