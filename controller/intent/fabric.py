@@ -212,7 +212,8 @@ class Inventory:
 
     def host_at(self, port: SwitchPort) -> Station | None:
         """Return the host that hangs on a port."""
-        return next((host for host in self.hosts.values() if port in host.ports), None)
+        hosts = (one for one in self.stations_on(port.switch) if not isinstance(one, Border))
+        return next((host for host in hosts if port in host.ports), None)
 
     def ports(self, switch: str) -> tuple[int, ...]:
         """Return the numbers of the ports of ``switch`` that the inventory names, sorted."""

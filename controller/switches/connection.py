@@ -34,7 +34,7 @@ OnReading = Callable[[str, FlowReading], None]
 #: More owners than this in one change are read back by one request for everything.
 OWNERS_READ_SINGLY = 8
 #: But of a large switch one owner is read singly for each so many of its entries.
-ENTRIES_A_REQUEST = 256
+ENTRIES_A_REQUEST = 128
 #: Differences that a message or an event names; the rest is counted.
 NAMED_DIFFERENCES = 5
 
@@ -50,7 +50,7 @@ class Drift:
     @classmethod
     def between(cls, actual: TableSet, target: TableSet, foreign: int) -> Drift:
         """Compare what a switch holds with what it should."""
-        changes = difference(actual, target)
+        changes = () if actual == target else difference(actual, target)
         lost = [change for change in changes if change.op != "-"]
         extra = [change for change in changes if change.op == "-"]
         return cls(tuple(lost), tuple(extra), foreign)
