@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import sys
 from collections import Counter, defaultdict
@@ -60,7 +61,8 @@ class StandIn(FakeSwitch):
             self.tables = patched(self.tables, others)
 
     async def read_flows(self, cookie: int = 0, mask: int = 0) -> FlowReading:
-        await asyncio.sleep(0)
+        async with self._fabric.reading if not mask else contextlib.nullcontext():
+            await asyncio.sleep(0)
         self._check()
         held = self.owned[cookie] if mask == COOKIE_OWNER_MASK else self.entries
         found = tuple(CountedEntry(one, 0, 0, 1.0) for one in held.values() if one.cookie & mask == cookie & mask)
@@ -90,6 +92,8 @@ class Fabric:
 
     def __init__(self, inventory: Inventory, controller: ControllerParticipant) -> None:
         self.inventory = inventory
+        self.reading = asyncio.Lock()
+        """Whole tables of real switches arrive one after the other, not all in one turn of the event loop."""
         self.counts = Counter[str](sent=0, read=0)
         self.switches = {name: StandIn(name, self) for name in inventory.switches}
         self._controller = controller
