@@ -111,6 +111,11 @@ class SwitchConnection:
     def known(self, tables: TableSet | None) -> None:
         self._known, self._made = tables, ()
 
+    @property
+    def roughly_known(self) -> TableSet | None:
+        """The same, perhaps without the rounds of an update that is under way: it costs nothing."""
+        return self._known
+
     def is_master(self, tenure: Tenure) -> bool:
         """Tell whether the switch granted MASTER under the generation by which we lead."""
         return tenure.leads() and self.role is ControllerRole.MASTER and self._generation == tenure.generation

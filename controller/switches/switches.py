@@ -431,7 +431,7 @@ class Switches:
         found = {}
         for name in sorted(compilation.tables):
             connection = self.connection(name)
-            known = connection.known if connection is not None else None
+            known = connection.roughly_known if connection is not None else None
             verified = connection.last_verified if connection is not None else None
             certificate = connection.channel.certificate if connection is not None else None
             found[name] = {
