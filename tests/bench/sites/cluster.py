@@ -59,6 +59,7 @@ class Measured:
     costs: dict[str, Cost] = field(default_factory=dict)
     megabytes: dict[str, float] = field(default_factory=dict)
     fullest: int = 0
+    longest: float = 0.0
     lost: int = 0
     dropped: int = 0
     aborted: int = 0
@@ -94,7 +95,6 @@ class Cluster:
     async def start(self) -> None:
         """Until everybody is connected."""
         await self.leader.start("leader")
-        await self.standby.start("standby")
         for child in (self.fabric, self.rack, self.others):
             child.answer()
         await self.gathered()
@@ -162,7 +162,7 @@ class Cluster:
         members = await self._members()
         self.found.dropped += sum(self._since[name] != since for name, since in members.items())
         self._since |= members
-        self.found.fullest, self.found.aborted = held["fullest"], counts["aborted"]
+        self.found.fullest, self.found.longest, self.found.aborted = held["fullest"], held["longest"], counts["aborted"]
         return state
 
 
@@ -221,6 +221,7 @@ async def update(cluster: Cluster) -> None:
 
 async def take_over(cluster: Cluster) -> None:
     """The leader is killed, and the next one adds a node."""
+    await cluster.standby.start("standby")  # not before: on a busy machine it would take over unasked
     async with cluster.timing("takeover", cluster.standby):
         cluster.leader.kill()
         cluster.leader = cluster.standby

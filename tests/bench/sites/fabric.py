@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import json
 import sys
+import time
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -31,6 +32,7 @@ from tests.bench.rdmp.support import Json, obey
 from tests.bench.sites.world import LOST
 from tests.unit.controller.fake_switch import FakeSwitch
 
+TICK = 0.05  # seconds
 HOST_MAC = bytes.fromhex("02aa00000001")
 
 
@@ -97,11 +99,19 @@ class Fabric:
         self.counts = Counter[str](sent=0, read=0)
         self.switches = {name: StandIn(name, self) for name in inventory.switches}
         self._controller = controller
+        self._longest = 0.0
 
     async def serve(self) -> None:
         """Connect every switch."""
         await self._controller.restored.wait()
         await asyncio.gather(*(self._controller.switches.connected(*one) for one in self.switches.items()))
+
+    async def watch(self) -> None:
+        """Note how long the event loop does nothing else than one thing, by the processor: others may use it too."""
+        while True:
+            before = time.thread_time()
+            await asyncio.sleep(TICK)
+            self._longest = max(self._longest, time.thread_time() - before)
 
     async def cut(self, _: Json) -> Json:
         """The leaves of a rack lose their power, and the spines the carrier."""
@@ -129,7 +139,7 @@ class Fabric:
             holds = switch.entries == dict(wanted[name].entries.items()) and switch.tables.groups == wanted[name].groups
             wrong += [] if holds or switch.is_closed else [name]
         fullest = max(len(switch.entries) for switch in self.switches.values())
-        return {"digest": seen["intentDigest"], "fullest": fullest, "wrong": wrong}
+        return {"digest": seen["intentDigest"], "fullest": fullest, "wrong": wrong, "longest": self._longest}
 
 
 async def main(settings: Mapping[str, Any]) -> None:
@@ -147,7 +157,7 @@ async def main(settings: Mapping[str, Any]) -> None:
     inventory = parse_intent({"inventory": Document(settings["inventory"], 0)}).inventory
     assert inventory is not None
     fabric = Fabric(inventory, controller)
-    tasks = [asyncio.create_task(runner.run()), asyncio.create_task(fabric.serve())]
+    tasks = [asyncio.create_task(one) for one in (runner.run(), fabric.serve(), fabric.watch())]
     await obey({}, {"cut": fabric.cut, "usage": fabric.usage, "serving": fabric.serving, "held": fabric.held})
     for task in tasks:
         task.cancel()

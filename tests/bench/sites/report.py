@@ -93,6 +93,7 @@ def _sizes() -> Mapping[str, Figure]:
         "entries of the fullest switch": lambda one: one.fullest,
         "entries that one apply sends": _cost("apply", "sent"),
         "entries that are read back in an idle second": _idle("read", 1),
+        "longest turn of the controller's event loop, ms of a processor": lambda one: 1000 * one.longest,
         **{f"idle, % of a processor: {who}": _idle(who, 100) for who in DAEMONS},
         **{f"memory, MB: {who}": _memory(who) for who in DAEMONS},
     }
