@@ -101,6 +101,15 @@ def _unshared(one: Entries, other: Entries) -> Entries:
     return {key: entry for key, entry in one.items() if id(entry) not in shared}
 
 
+def aligned(read: Entries, wanted: Parts) -> Parts:
+    """Return entries that were read from a switch as those parts of ``wanted`` that they hold whole, and a rest."""
+    held = read.items()
+    own, common = ([part for part in parts if part.entries.items() <= held] for parts in (wanted.own, wanted.common))
+    if len(whole := Parts(own, common)) == len(read):
+        return whole
+    return Parts((*own, Part(entry for key, entry in held if key not in whole)), common)
+
+
 def owned_by(entries: Entries, owners: frozenset[int]) -> Entries:
     """Return the entries whose cookie, without generation, is in ``owners``."""
     if not isinstance(entries, Parts):

@@ -6,12 +6,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from controller.compile.compiler import Compilation
 from controller.entries.changes import Change
 from controller.entries.flows import TableSet
+from controller.entries.parts import Parts, aligned
 from controller.entries.rounds import Round, rounds
 from controller.intent.fabric import Intent
 from controller.switches.channel import ChannelError
@@ -102,7 +103,7 @@ class Update:
         """Carry it out, tell ``applied``, and read back; returns what failed, by switch."""
         await self._everywhere(self._connections, lambda name: self._connections[name].ensure_known())
         ready = [name for name in self._connections if name not in self._failed]
-        before = {name: await self._connections[name].ensure_known() for name in ready}
+        before = {name: await self._held(name) for name in ready}
         target, staged = self._target, staging.rounds(before, self._target)
         for changes in staged or rounds(before, target.tables, target.is_egress, target.ending):
             await self._everywhere(self._unfailed(changes), partial(self._apply, changes))
@@ -116,6 +117,18 @@ class Update:
         await self._everywhere(self._unfailed(ready), self._confirm)
         await self._everywhere(self._unfailed(ready), self._set_ports)
         return self._failed
+
+    async def _held(self, name: str) -> TableSet:
+        """Return what a switch holds.
+
+        A new leader has read them all.  To compare them in one turn of the event loop would take seconds, in which
+        odysseyd gives it up.
+        """
+        known, wanted = await self._connections[name].ensure_known(), self._target.tables.get(name, TableSet())
+        if isinstance(known.entries, Parts) or not isinstance(wanted.entries, Parts):
+            return known
+        await asyncio.sleep(0)
+        return replace(known, entries=aligned(known.entries, wanted.entries))
 
     def _unfailed(self, names: Iterable[str]) -> list[str]:
         return [name for name in names if name not in self._failed]

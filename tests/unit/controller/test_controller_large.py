@@ -13,7 +13,7 @@ from controller.compile.compiler import Compilation, compile_documents
 from controller.compile.ledger import Ledger
 from controller.entries.changes import difference
 from controller.entries.flows import TableSet
-from controller.entries.parts import Part, Parts, owned_by
+from controller.entries.parts import Part, Parts, aligned, owned_by
 from controller.entries.rounds import rounds
 from controller.intent.fabric import IntentRefused
 from controller.switches import connection
@@ -47,6 +47,15 @@ def test_parts_give_the_rounds_that_whole_tables_give(changes: dict[str, Any]) -
             {name: set(made) for name, made in each.items()} for each in slow
         ]
         assert quick and old.tables != new.tables and whole(new) == new.tables
+
+
+@pytest.mark.parametrize("changes", [{}, nodes(), samples.shop(app_1="draining")])
+def test_what_was_read_stays_the_same_in_the_parts_of_an_intent(changes: dict[str, Any]) -> None:
+    read, wanted = (samples.compiled(one).tables["sw1"].entries for one in (samples.shop() | changes, samples.shop()))
+    assert isinstance(wanted, Parts)
+    found = aligned(dict(read), wanted)
+    assert dict(found) == dict(read) and len(found) == len(read) and (found == wanted) is (not changes)
+    assert len(set(wanted.common) - set(found.common)) <= 1
 
 
 def test_an_entry_that_goes_to_another_part_is_no_change() -> None:
