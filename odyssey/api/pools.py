@@ -72,7 +72,9 @@ class Pools:
     def alarms(self) -> Iterator[Alarm]:
         """Pools that do not come to their machines by waiting alone."""
         for roster in Roster.all(self._state()):
-            if why := self._waits().get(roster.subject):
+            # The machines of a drained hypervisor come back with it: nothing is amiss while they have no other.
+            resting = len(roster.staying) < roster.wanted.count <= len(roster.staying) + len(roster.displaced)
+            if not resting and (why := self._waits().get(roster.subject)):
                 severity = Severity.MAJOR if len(roster.staying) < roster.wanted.count else Severity.MINOR
                 remedy = f"odysseyctl pool show {roster.pool.name} has the whole reason (docs/machines.md)"
                 yield Alarm(severity, f"pool/{roster.pool.name}", shortened(why), remedy)
@@ -88,7 +90,7 @@ def _machine(roster: Roster, machine: Machine) -> Answer:
         phase = "open" if name in state.present else "away"
     return {
         "machine": name, "within": machine.within, "phase": phase, "nodes": roster.nodes[name],
-        "volumes": name in roster.volumes, "outdated": roster.outdated(machine),
+        "volume": roster.volumes.get(name), "outdated": roster.outdated(machine),
     }  # fmt: skip
 
 

@@ -14,6 +14,7 @@ from odyssey.deciding.decide import Decision, Decisions
 from odyssey.deciding.outlook import Outlook, Tries
 from odyssey.deciding.recommendations import Recommendation
 from odyssey.deciding.scaling import Window
+from odyssey.model.hosts import DRAINING
 from odyssey.model.keeping import kept
 from odyssey.model.machines import Machine
 from odyssey.model.naming import machine_document
@@ -81,23 +82,24 @@ def _grow(outlook: Outlook, roster: Roster, hypervisors: Hypervisors, found: _Fo
     missing = count - len(roster.staying) - len(roster.booting)
     reason = f"pool {pool.name} has {len(roster.staying)} of {plural(count, 'machine')}"
     for machine in roster.leaving:
-        node = roster.volumes.get(machine.name)  # it was being started when the machine was chosen
-        if node is not None or (missing > 0 and not roster.outdated(machine) and not roster.gone(machine)):
-            why = reason if node is None else f"the volume of {node} lies there"
+        node = roster.volumes.get(machine.name)  # it came while the machine was chosen
+        if node is not None or (missing > 0 and roster.may_stay(machine)):
+            why = reason if node is None else f"a volume lies there ({node})"
             found.goals.append(Decision(LeaveGoal(machine.name, False, why), why, f"machine {machine.name}"))
             missing -= 1
+    former = [one for one in roster.machines if not one.leaving and one not in roster.staying]
     old = next((one for one in roster.staying if roster.outdated(one) and _can_go(roster, one)), None)
     if old is not None and roster.reached:  # one at a time, and the new one first
-        missing, reason = 1, f"in place of {old.name}: {roster.outdated(old)}"
+        missing, former, reason = 1, [old], f"in place of {old.name}: {roster.outdated(old)}"
     avoid = dict(_failed(outlook, roster))
-    for _ in range(min(missing, BOOTS - len(roster.booting))):
+    for number in range(min(missing, BOOTS - len(roster.booting))):
+        networks = roster.networks(former[-missing:][number]) if number < len(former) else []
         try:
-            machine = hypervisors.place(pool, avoid)
+            machine = hypervisors.place(pool, avoid, networks)
         except PlanRefused as refused:
-            # The machines of a drained hypervisor come back with it, so nothing is amiss while they have no other.
-            if not roster.booting and (not roster.reached or (old is not None and old.shape != pool.shape)):
+            if not roster.booting:
                 found.waits[roster.subject] = f"{reason}, and none can be made; {_of_each(refused)}"
-            return
+            continue
         found.goals.append(Decision(MakeMachineGoal(machine.document(), reason), reason, f"machine {machine.name}"))
 
 
@@ -134,7 +136,8 @@ def _shrink(outlook: Outlook, roster: Roster, found: _Found) -> None:
 
     free = [one for one in roster.staying[::-1] if one.name not in roster.volumes]
     surplus = max(0, len(roster.staying) - count)
-    for machine in sorted(free, key=rank)[:surplus]:
+    replaced = [one for one in roster.displaced if len(roster.staying) >= count and one.within in state.present]
+    for machine in (*sorted(free, key=rank)[:surplus], *replaced):
         why = roster.outdated(machine) or reason
         found.goals.append(Decision(LeaveGoal(machine.name, True, why), why, f"machine {machine.name}"))
     if surplus > len(free):
@@ -142,11 +145,14 @@ def _shrink(outlook: Outlook, roster: Roster, found: _Found) -> None:
         found.waits[roster.subject] = f"{reason}, and volumes lie on {names} (odysseyctl volume ls)"
     decided = {one.subject for one in found.goals}
     for machine in (one for one in roster.leaving if f"machine {one.name}" not in decided):
-        if not _can_go(roster, machine):
-            away = machine.name if machine.within in state.present else machine.within
-            found.waits.setdefault(roster.subject, f"{machine.name} goes once the agent of {away} is back")
-        elif not roster.nodes[machine.name] and machine.name not in outlook.busy:
-            found.goals.append(Decision(RemoveMachineGoal(machine.name), "it is empty", f"machine {machine.name}"))
+        if roster.answers(machine):
+            if not roster.nodes[machine.name] and machine.name not in outlook.busy:
+                found.goals.append(Decision(RemoveMachineGoal(machine.name), "it is empty", f"machine {machine.name}"))
+        elif machine.within in state.present:  # only the machine itself can say that no volume lies there
+            way = f"or with all that it holds by odysseyctl host rm {machine.name} --lost"
+            found.waits.setdefault(roster.subject, f"{machine.name} goes once its agent is back, {way}")
+        elif state.use(machine.within).use != DRAINING:
+            found.waits.setdefault(roster.subject, f"{machine.name} goes once {machine.within} is back")
 
 
 # Scaling by itself
@@ -171,13 +177,13 @@ def _need(roster: Roster, homeless: list[Network], before: Need | None, now: flo
     assert scale is not None
     used = {one.name for one in roster.staying if roster.nodes[one.name] or one.name in roster.volumes}
     able = [one.name for one in roster.staying if state.reachable(one.name) and state.closed(one.name) is None]
-    able += [one.name for one in (*roster.booting, *roster.leaving)]
+    able += [one.name for one in (*roster.booting, *filter(roster.may_stay, roster.leaving))]
     waiting, hopeless, planned = len(homeless), set[str](), dict[str, str]()
     for network in [*homeless]:
         name = next((one for one in able if hypervisors.rooms[one].fits(network)), None)
         if name is None and network.key not in hopeless and len(able) < scale.max:
             try:
-                machine = hypervisors.place(roster.pool, network=network)
+                machine = hypervisors.place(roster.pool, networks=[network])
                 able.append(name := machine.name)
                 planned[name] = machine.within
             except PlanRefused:

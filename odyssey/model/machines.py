@@ -111,21 +111,25 @@ class PoolState:
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """A virtual machine `within` a hypervisor, and a host of its own name. One that is `leaving` is being drained."""
+    """A virtual machine `within` a hypervisor, and a host of its own name. One that is `leaving` is being drained.
+
+    `holds` is a volume that it named when it was about to go, and of which the state did not know.
+    """
 
     name: str
     pool: str
     within: str
     shape: Shape
     leaving: bool = False
+    holds: str = ""
 
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Machine:
         """Parse the document ``machine/<name>``, or what its hypervisor was told."""
         names = document["machine"], document["pool"], document["within"]
-        return cls(*names, Shape.parse(document), document.get("leaving", False))
+        return cls(*names, Shape.parse(document), document.get("leaving", False), document.get("holds", ""))
 
     def document(self) -> dict[str, Any]:
         """The document ``machine/<name>``."""
-        leaving = {"leaving": True} if self.leaving else {}
-        return {"machine": self.name, "pool": self.pool, "within": self.within, **self.shape.document(), **leaving}
+        said = {name: value for name, value in (("leaving", self.leaving), ("holds", self.holds)) if value}
+        return {"machine": self.name, "pool": self.pool, "within": self.within, **self.shape.document(), **said}

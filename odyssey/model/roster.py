@@ -8,9 +8,12 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 import schemas
-from odyssey.model.hosts import DRAINING
+from odyssey.model.hosts import DRAINING, Fenced
+from odyssey.model.keeping import kept
 from odyssey.model.machines import Machine, Pool, PoolState
+from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
+from odyssey.model.state import NodeState
 
 
 @dataclass(frozen=True)
@@ -59,9 +62,15 @@ class Roster:
         return [one for _, one in sorted(self.state.booting.items()) if one.pool == self.pool.name]
 
     @cached_property
+    def displaced(self) -> list[Machine]:
+        """Those on drained hypervisors that need not stay there: others take their place, all at once."""
+        free = (one for one in self.machines if not one.leaving and one.name not in self.volumes)
+        return [one for one in free if self.state.use(one.within).use == DRAINING]
+
+    @cached_property
     def staying(self) -> list[Machine]:
         """Those that count. One that went with its hypervisor does not: others take its place meanwhile."""
-        return [one for one in self.machines if not one.leaving and not self.gone(one)]
+        return [one for one in self.machines if not (one.leaving or one in self.displaced or self.gone(one))]
 
     @cached_property
     def leaving(self) -> list[Machine]:
@@ -70,8 +79,13 @@ class Roster:
 
     @property
     def reached(self) -> bool:
-        """Whether it has the machines that it shall have, and no other one comes or goes."""
-        return len(self.staying) == self.wanted.count and not self.booting and not self.leaving
+        """Whether it has the machines that it shall have, and no other one comes, or goes while it answers."""
+        going = any(map(self.answers, self.leaving))
+        return len(self.staying) == self.wanted.count and not self.booting and not going
+
+    def answers(self, machine: Machine) -> bool:
+        """Whether the agents of a machine and of its hypervisor are connected."""
+        return {machine.name, machine.within} <= self.state.present
 
     def gone(self, machine: Machine) -> bool:
         """Whether the hypervisor of a machine is lost, and the machine with it."""
@@ -79,6 +93,10 @@ class Roster:
         if both & state.present:
             return False
         return machine.within in state.cut or any(node.host in both for node in state.fenced.values())
+
+    def may_stay(self, machine: Machine) -> bool:
+        """Whether a machine that is leaving is as good as a new one."""
+        return not self.outdated(machine) and not self.gone(machine)
 
     def outdated(self, machine: Machine) -> str | None:
         """Why another machine should take the place of this one; None if it is as wanted."""
@@ -94,5 +112,14 @@ class Roster:
 
     @cached_property
     def volumes(self) -> dict[str, str]:
-        """The hosts on which nodes have their volumes, each with one such node. A machine's disk goes with it."""
-        return {host: node for homes in self.state.homes().values() for node, host in sorted(homes.items())[::-1]}
+        """The hosts on which volumes lie, each with the name of one, or of its node. A machine's disk goes with it."""
+        state = self.state
+        moves = {key.partition("/")[2]: "a volume that moves" for key in state.reserved if key.startswith("move/")}
+        homes = {host: node for homes in state.homes().values() for node, host in sorted(homes.items())[::-1]}
+        return {**moves, **{one.name: one.holds for one in self.machines if one.holds}, **homes}
+
+    def networks(self, machine: Machine) -> list[Network]:
+        """What the nodes of a machine are made from, or were when it was lost; with the site that they keep to."""
+        nodes: tuple[NodeState | Fenced, ...] = (*self.state.nodes.values(), *self.state.fenced.values())
+        found = map(self.state.made, sorted({node.key for node in nodes if node.host == machine.name}))
+        return [kept(self.state, network) for network in found if network is not None]

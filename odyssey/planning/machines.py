@@ -5,12 +5,12 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from odyssey.model.faults import fault
 from odyssey.model.holdings import Holdings
-from odyssey.model.keeping import kept
+from odyssey.model.keeping import kept, site_name
 from odyssey.model.machines import Machine, Pool, PoolState
 from odyssey.model.naming import fenced_document, host_document, machine_document, pool_document
 from odyssey.model.platform import Network
@@ -40,14 +40,14 @@ class Hypervisors:
             *(key.partition("/")[2] for key in snapshot.reserved if key.startswith(machine_document(""))),
         }  # fmt: skip
 
-    def place(self, pool: Pool, avoid: Mapping[str, str] | None = None, network: Network | None = None) -> Machine:
+    def place(self, pool: Pool, avoid: Mapping[str, str] | None = None, networks: Sequence[Network] = ()) -> Machine:
         """A new machine, spread over sites, racks and hypervisors. Raises PlanRefused with the numbers of each.
 
-        `avoid` are hypervisors that are left alone, and why. With a `network` it is one that a node of that fits in.
+        `avoid` are hypervisors that are left alone, and why. A node of each of `networks` has to fit in it.
         """
         hosts, reasons = self._inventory.hypervisors(pool), dict[str, str]()
         for host in hosts:
-            if reason := (avoid or {}).get(host.name) or self._objection(self.rooms[host.name], pool, network):
+            if reason := (avoid or {}).get(host.name) or self._objection(self.rooms[host.name], pool, networks):
                 reasons[host.name] = reason
         crowd: Counter[tuple[str, ...]] = Counter()
         for other in self._machines:
@@ -59,6 +59,8 @@ class Hypervisors:
             raise PlanRefused(fault(f"$.pools.{pool.name}", need, f"a hypervisor that can take it; {told}"))
         planned = Roster(self._snapshot, pool).wanted.planned
         able = [at for name, at in planned.items() if name not in self.rooms and at in able][:1] or able
+        if any(network.keep for network in networks):
+            able = self._together(pool, able)
         within = min(able, key=lambda name: ([crowd[one] for one in self._places(name)], self.rooms[name].used(), name))
         names = (f"{within}-{pool.name}{number}" for number in itertools.count(1))
         machine = Machine(next(name for name in names if name not in self._taken), pool.name, within, pool.shape)
@@ -68,6 +70,18 @@ class Hypervisors:
         self.rooms[machine.name] = self._empty(machine)
         return machine
 
+    def _together(self, pool: Pool, able: Sequence[str]) -> list[str]:
+        """Those of one site, for nodes that may have none yet: where empty machines wait, else where most would fit."""
+        sites = {name: site_name(self.rooms[name].host) for name in able}
+        roster = Roster(self._snapshot, pool)
+        empty = (one for one in self._machines if one.pool == pool.name and not roster.nodes[one.name])
+        waiting = Counter(site_name(self.rooms[one.name].host) for one in empty)
+        free: Counter[str] = Counter()
+        for name, site in sites.items():
+            free[site] += self.rooms[name].host.machines - self.rooms[name].machines
+        best = max(sorted(free), key=lambda site: (waiting[site], free[site]))
+        return [name for name in able if sites[name] == best]
+
     def _empty(self, machine: Machine) -> Room:
         return Room(self._inventory.host_of(machine))
 
@@ -75,12 +89,13 @@ class Hypervisors:
         site, rack = (self.rooms[host].host.labels.get(label, "") for label in SPREAD)
         return [(site,), (site, rack), (site, rack, host)]
 
-    def _objection(self, room: Room, pool: Pool, network: Network | None) -> str | None:
+    def _objection(self, room: Room, pool: Pool, networks: Sequence[Network]) -> str | None:
         name = room.host.name
         if name not in self._snapshot.present:
             return "not connected"
-        if network is not None and not self._empty(Machine("", pool.name, name, pool.shape)).fits(network):
-            return f"its machines cannot take a node of {network.key}"
+        empty = self._empty(Machine("", pool.name, name, pool.shape))
+        if unfit := [network.key for network in networks if not empty.fits(network)]:
+            return f"its machines cannot take a node of {unfit[0]}"
         return self._snapshot.closed(name) or room.lacks_for(pool.shape)
 
 
@@ -92,7 +107,7 @@ def with_room_for(snapshot: Snapshot, network: Network) -> Snapshot | None:
             continue
         try:
             machine = next(iter(roster.booting), None)
-            machine = machine or Hypervisors(snapshot).place(roster.pool, network=kept(snapshot, network))
+            machine = machine or Hypervisors(snapshot).place(roster.pool, networks=[kept(snapshot, network)])
         except PlanRefused:
             continue
         return replace(

@@ -82,9 +82,14 @@ def _pooled(snapshot: Snapshot, name: str, why: Mapping[str, str]) -> Standing:
     stopping = sorted(key.partition("/")[2] for key in snapshot.reserved if key.startswith("machine/"))
     if stopping := [one for one in stopping if one not in snapshot.machines and one not in snapshot.booting]:
         return Standing(name, "; ".join([*parts, f"{listed(stopping)} powering off"]), False)
-    if not roster.reached and (error := why.get(roster.subject)) is not None:
+    if (roster.leaving or not roster.reached) and (error := why.get(roster.subject)) is not None:
         return Standing(name, "; ".join(parts), True, f"{error}; odysseyd goes on trying", code="unreached")
-    return Standing(name, "; ".join(parts), roster.reached)
+    return Standing(name, "; ".join(parts), roster.reached and not _awaited(roster))
+
+
+def _awaited(roster: Roster) -> bool:
+    """Whether a machine has still to go; not one whose hypervisor is drained, and may be off for weeks."""
+    return any(roster.state.use(one.within).use != DRAINING for one in roster.leaving)
 
 
 def _emptied(snapshot: Snapshot, host: str, why: Mapping[str, str]) -> Standing:

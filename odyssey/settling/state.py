@@ -68,7 +68,7 @@ def settled(
 def _presumed(store: Snapshot, agents: Mapping[str, Member], adopt: bool) -> Documents:
     """Without a controller: the policy of the store, and those nodes of the agents whose networks it has."""
     intent = {key: one for key, one in whole_intent(store).items() if _host(one) not in agents}
-    machines = {**store.machines, **_machines(agents)}
+    machines = {**store.machines, **_machines(store, agents)}
     for host, agent in sorted(agents.items()):
         within = machines[host].within if host in machines else ""
         for name, held in below(agent.documents, "node/").items():
@@ -133,8 +133,8 @@ class _Settling:
         store, agents = self._store, self._agents
         kept = {name: one for name, one in store.machines.items() if name in agents or one.within not in agents}
         hosts = self.intent["inventory"]["hosts"]
-        found = {name: one for name, one in {**kept, **_machines(agents)}.items() if one.within in hosts}
-        found = {name: one for name, one in found.items() if name not in hosts}
+        told = _machines(store, {host: agent for host, agent in agents.items() if host in hosts})
+        found = {name: one for name, one in {**kept, **told}.items() if one.within in hosts and name not in hosts}
         self._set({
             naming.machine_document(name): found[name].document() if name in found else None
             for name in {*store.machines, *found}
@@ -371,7 +371,9 @@ def _host(bound: Json) -> str:
     return str(bound.get("machine") or bound.get("host", ""))
 
 
-def _machines(agents: Mapping[str, Member]) -> dict[str, Machine]:
-    """The machines in the journals of hypervisors, each of which speaks for its own."""
+def _machines(store: Snapshot, agents: Mapping[str, Member]) -> dict[str, Machine]:
+    """The machines in the journals of hypervisors, each of which speaks for its own alone."""
     told = ((host, one) for host, agent in agents.items() for one in below(agent.documents, "machine/").values())
-    return {one["spec"]["machine"]: Machine.parse(one["spec"]) for host, one in told if one["spec"]["within"] == host}
+    own = (Machine.parse(one["spec"]) for host, one in told if one["spec"]["within"] == host)
+    own = (one for one in own if one.name.startswith(f"{one.within}-"))
+    return {one.name: one for one in own if store.machines.get(one.name, one).within == one.within}

@@ -50,7 +50,7 @@ class Hypervisor(Recorder):
             if self.broken:
                 raise Refused(self.broken)
             await join(self.whole, self.tokens[-1], name, folder := self.whole.folder / "machines" / tx.id)
-            self.whole.members[name], self.running[name] = Recorder(name), tx.id
+            self.whole.members[name], self.running[name] = Recorder(name, volumes={}), tx.id
             await self.whole.connect(name, folder)
             assert (await self.ask("machine.ready", name))["ready"]
         return Effect()

@@ -64,7 +64,7 @@ def show(app: App, name: str) -> None:
 
 def _row(machine: Mapping[str, Any]) -> dict[str, Any]:
     domain = machine["domain"] or {}
-    remarks = domain.get("reason"), machine["outdated"], machine["volumes"] and "it stays: volumes lie there"
+    remarks = domain.get("reason"), machine["outdated"], machine["volume"] and f"keeps {machine['volume']}"
     return {**machine, "domain": domain.get("state"), "remark": list(filter(None, remarks))}
 
 

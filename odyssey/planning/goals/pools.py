@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from odyssey.model.faults import fault
+from odyssey.model.holdings import Volume
 from odyssey.model.machines import Machine, Pool, PoolState
 from odyssey.model.naming import machine_document, pool_document
 from odyssey.model.roster import Roster
@@ -68,7 +69,7 @@ class PoolGoal(Goal):
         if self.count < len(kept):
             way = "first: odysseyctl volume move, or volume rm"
             yield fault(path, self.count, f"at least {len(kept)}: volumes lie on {listed(kept)}; {way}")
-        back = [one for one in roster.leaving if not roster.outdated(one) and not roster.gone(one)]
+        back = [one for one in roster.leaving if roster.may_stay(one)]
         have, hypervisors = len(roster.staying) + len(roster.booting) + len(back), Hypervisors(roster.state)
         for number in range(have, self.count):
             try:
@@ -129,19 +130,35 @@ class LeaveGoal(Goal):
 
 @dataclass(frozen=True)
 class RemoveMachineGoal(Goal):
-    """A machine that was drained is gone, with its disk."""
+    """A machine that was drained is gone with its disk, if it says itself that no volume lies there; else it stays.
+
+    The state may not know of one: after a restore, or where a node has begun anew elsewhere.
+    """
 
     kind = "removeMachine"
-    places = False
     machine: str
 
     def plan(self, builder: Builder) -> Iterable[str]:
         now = builder.now
-        if (machine := now.machines.get(self.machine)) is not None and machine.leaving:
-            roster = Roster(now, existing_pool(now, machine.pool))
-            if not roster.nodes[machine.name] and machine.name not in roster.volumes:
-                remove(builder, machine, "it is empty")
+        if (machine := now.machines.get(self.machine)) is None or not machine.leaving:
+            return ()
+        roster, volumes = Roster(now, existing_pool(now, machine.pool)), now.volumes_of(machine.name)
+        if volumes is None:
+            raise PlanRefused(fault(f"$.hosts.{machine.name}", "no answer", "its agent to tell its volumes"))
+        if kept := sorted(name for name, volume in volumes.items() if _has_data(now, volume)):
+            draft = Draft(f"keep machine {machine.name}", ADD)
+            draft.change(machine_document(machine.name), replace(machine, leaving=False, holds=kept[0]).document())
+            tell(draft, "machine.kept", machine, f"{listed(kept)} would go with it")
+            builder.add(draft)
+        elif not roster.nodes[machine.name] and machine.name not in roster.volumes:
+            remove(builder, machine, "it is empty")
         return ()
+
+
+def _has_data(snapshot: Snapshot, volume: Volume) -> bool:
+    """Whether a volume is more than what the image of a node without data declares: nodes leave those behind."""
+    network = snapshot.network(volume.network or "")
+    return network is None or network.stateful
 
 
 def remove(builder: Builder, machine: Machine, reason: str) -> None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from odyssey.model.faults import by_path, fault
 from odyssey.model.holdings import Volume
-from odyssey.model.naming import homes_document, network_document, node_ordinal, volume_name
+from odyssey.model.naming import homes_document, machine_document, network_document, node_ordinal, volume_name
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import ALL_PLATFORMS, Builder
 from odyssey.planning.goals.goal import Goal
@@ -89,6 +89,9 @@ def _append(builder: Builder, volumes: Mapping[At, Volume]) -> None:
         draft.event("volume.removed", volume=name, host=host, node=volume.node)
         if now.volumes_of(host) is not None:
             draft.erase(host, name)
+    for machine in now.machines.values():
+        if (machine.name, machine.holds) in volumes:
+            draft.change(machine_document(machine.name), replace(machine, holds="").document())
     emptied = _emptied(now, volumes)
     for key, homes in now.homes().items():
         kept = {node: host for node, host in homes.items() if (present_name(now, node, host), node) not in emptied}

@@ -280,8 +280,14 @@ class Goes(Machines):
         world.check(await world.hosts_of("web") == ["h1", "h1", "h2", "h2"], "the nodes are not on the bare hosts")
         self._nothing_left(world)
         await world.scale(1)
+        scaling = asyncio.create_task(world.scale(0))
+
+        async def decided() -> bool:
+            return not await world.machines()
+
+        await until(decided, SLOW, lambda: "the machine is to be removed")
         world.lab.virsh("suspend", "odyssey-lab-h3-vm1")
-        world.check((deaf := await world.scale(0)) < 90, f"a machine that ignores its power button took {deaf} s")
+        world.check(60 <= (deaf := await scaling) < 90, f"a machine that ignores its power button took {deaf} s")
         self._nothing_left(world)
         return {"seconds": seconds, "sent": counts.sent, "failed": counts.failed, "ignoringSeconds": deaf}
 

@@ -13,10 +13,18 @@ import pytest
 from odyssey.deciding.decide import decide
 from odyssey.deciding.outlook import Tries
 from odyssey.deciding.pools import tend
-from odyssey.model.holdings import Holdings
+from odyssey.model.holdings import Holdings, Volume
 from odyssey.model.roster import Roster
 from odyssey.planning.documents import whole_intent
-from odyssey.planning.goals import CountGoal, HostGoal, LoseHostGoal, MakeMachineGoal, RemoveMachineGoal, plan
+from odyssey.planning.goals import (
+    CountGoal,
+    HostGoal,
+    LoseHostGoal,
+    MakeMachineGoal,
+    PlaceGoal,
+    RemoveMachineGoal,
+    plan,
+)
 from odyssey.planning.secrets import uses
 from odyssey.planning.steps import PlanOptions, PlanRefused, WatchStep
 from odyssey.planning.watching import stands
@@ -28,6 +36,7 @@ from tests.unit.planning.worlds import Json, World, inventory, network, opening,
 
 POOL = {"image": "/images/host-1.qcow2", "cpus": 2, "memoryMiB": 2048, "diskGiB": 8}
 INSIDE: Json = {"placement": {"labels": {"pool": "vm"}}}
+KEEP: Json = {"placement": {**INSIDE["placement"], "keep": "site"}}
 COUNT = "$.data[0].System.Pool.count"
 
 
@@ -265,6 +274,72 @@ def test_the_hypervisor_keeps_the_secrets_that_machines_may_need() -> None:
     assert uses(cluster.world.state)["shop/key"].hosts == {"h3"}
 
 
+def lies(cluster: Cluster, host: str, key: str = "shop/db") -> None:
+    """Let a host tell of a volume."""
+    state = cluster.world.state
+    held = replace(state.holdings[host], volumes={"shop-db-1-data": Volume("shop-db-1", key)})
+    cluster.world.state = replace(state, holdings={**state.holdings, host: held})
+
+
+def test_a_volume_that_only_the_machine_knows_keeps_it_until_somebody_removes_that() -> None:
+    cluster = cluster_of(pooled(count=1), app=network(1))
+    lies(cluster, "h3-vm1")
+    scaled(cluster, 0)
+    assert "volumes lie on h3-vm1" in waits(cluster)
+    cluster.world.wish(wishes.remove_volumes(("h3-vm1/shop-db-1-data",)))
+    lies(cluster, "h3-vm1", "shop/app")  # what an image declares is no data
+    cluster.go(5)
+    assert not cluster.world.state.machines
+
+
+def test_a_silent_machine_is_not_deleted_and_holds_up_no_other() -> None:
+    cluster = cluster_of(pooled(count=2))
+    away(cluster, "h3-vm1")
+    scaled(cluster, 0)
+    assert list(cluster.world.state.machines) == ["h3-vm1"] and "host rm h3-vm1 --lost" in waits(cluster)
+
+
+def test_a_machine_to_which_a_volume_is_moving_stays() -> None:
+    cluster = cluster_of(pooled(count=1))
+    cluster.world.state = replace(cluster.world.state, reserved=frozenset({"move/h3-vm1"}))
+    assert "a volume that moves" in refusal(cluster.world, wishes.scale_pool("vm", 0))[COUNT]
+
+
+def in_sites(*names: str, **pool: Any) -> Json:
+    """A hypervisor in each site."""
+    document = pooled(tuple(f"h{number}" for number in range(1, len(names) + 1)), **pool)
+    for number, name in enumerate(names, 1):
+        document["hosts"][f"h{number}"]["labels"] = {"site": name}
+    return document
+
+
+def test_a_machine_is_replaced_in_the_site_that_its_nodes_keep_to() -> None:
+    cluster = cluster_of(in_sites("a", "b", count=1), app=network(1, count=2, **KEEP))
+    cluster.world.wish(wishes.set_inventory(in_sites("a", "b", count=1, diskGiB=9)))
+    cluster.go(60)
+    assert list(cluster.world.state.machines) == ["h1-vm2"] and hosts_of(cluster) == ["h1-vm2"] * 2
+
+
+def test_the_machines_of_a_drained_site_are_replaced_in_one_other_site() -> None:
+    cluster = cluster_of(in_sites("a", "b", "c", count=1, scale={"max": 9}), app=network(1, count=2, **KEEP))
+    want(cluster, 6)
+    cluster.go(30)
+    cluster.world.reach(PlaceGoal("a", "draining"))
+    cluster.go(100)
+    assert set(hosts_of(cluster)) == set(cluster.world.state.machines) == {"h2-vm1", "h2-vm2"}
+
+
+def test_a_drained_hypervisor_that_is_off_holds_up_nothing() -> None:
+    cluster = cluster_of(pooled(("h2", "h3"), count=2))
+    cluster.world.reach(HostGoal("h2", "draining"))
+    cluster.go(2)
+    away(cluster, "h2", "h2-vm1")
+    cluster.world.wish(wishes.set_inventory(pooled(("h2", "h3"), count=2, diskGiB=9)))
+    cluster.go(30)
+    (roster,) = Roster.all(cluster.world.state)
+    assert [one.shape.disk for one in roster.staying] == [9, 9] and roster.leaving and not waits(cluster)
+
+
 # Scaling by itself
 
 
@@ -293,7 +368,7 @@ def test_a_pool_grows_by_as_many_machines_as_nodes_need_and_shrinks_when_they_ar
     assert not cluster.world.state.machines
 
 
-@pytest.mark.parametrize("placement", [{"labels": {"pool": "vm", "site": "a"}}, INSIDE["placement"] | {"keep": "site"}])
+@pytest.mark.parametrize("placement", [{"labels": {"pool": "vm", "site": "a"}}, KEEP["placement"]])
 @pytest.mark.parametrize("by_call", [False, True])
 def test_a_pool_grows_where_the_nodes_may_stand(placement: Json, by_call: bool) -> None:
     document = pooled(("h2", "h3"), count=1, scale={"max": 3})
@@ -341,6 +416,13 @@ def test_a_call_that_finds_no_room_first_waits_for_the_fewest_machines() -> None
         plan(state, wishes.scale_network("shop", "app", 13).goal(state), PlanOptions(grow=True))
 
 
+def test_the_machines_for_a_new_platform_that_keeps_to_a_site_are_made_in_one() -> None:
+    state = cluster_of(in_sites("a", "b", scale={"max": 2})).world.state
+    document = platform({"app": network(1, count=6, image="registry.example/demo:1", **KEEP)})
+    made = plan(state, wishes.apply_platform(document).goal(state), PlanOptions(grow=True))
+    assert "scale pool vm to 2" in titles(made.steps)
+
+
 # Whatever happens
 
 
@@ -362,6 +444,15 @@ def test_a_restored_store_learns_of_machines_from_their_hypervisors(known: bool)
     assert whole_intent(state) == whole_intent(cluster.world.state) and state.machines == cluster.world.state.machines
     assert [roster.reached for roster in Roster.all(state)] == [True] * known and not state.fenced
     assert known or any("pool vm" in note for note in found.notes)
+
+
+@pytest.mark.parametrize("liar", ["h3", "h3-vm1"])
+def test_nobody_takes_the_machine_of_another_hypervisor_at_a_restore(liar: str) -> None:
+    cluster = cluster_of(pooled(("h2", "h3"), count=2))
+    heard = journals(cluster.world)
+    lie = {"machine/h2-vm1": {"spec": {"machine": "h2-vm1", "pool": "vm", "within": liar, **POOL}, "tx": ""}}
+    heard[liar] = Member({**heard[liar].documents, **lie})
+    assert settled(cluster.world.state, heard)[0].machines == cluster.world.state.machines
 
 
 @pytest.mark.parametrize("seed", range(12))
