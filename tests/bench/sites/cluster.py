@@ -143,6 +143,8 @@ class Cluster:
     async def check(self, *, lost: bool = False) -> Snapshot:
         """See that all nodes are admitted, and that odysseyd, agents, controller and switches agree."""
         async with asyncio.timeout(LIMIT):
+            while self.fabric.ask("serving", LIMIT)["moving"]:  # a rollout is done before its last nodes have drained
+                await asyncio.sleep(LOOK)
             while (counts := (await self.leader.ask("status"))["transactions"])["open"] or counts["inDoubt"]:
                 await asyncio.sleep(LOOK)
         state = Snapshot().folded((await self.leader.ask("state.get"))["documents"])

@@ -127,9 +127,10 @@ class Fabric:
         return dict(self.counts)
 
     async def serving(self, _: Json) -> Json:
-        """How many nodes are admitted outside of the rack that is to be lost."""
+        """How many nodes are admitted outside of the rack that is to be lost, and how many come or go."""
         nodes = self._controller.switches.target.intent.bindings.values()
-        return {"nodes": sum(one.phase is Phase.ADMITTED and not one.host.startswith(f"{LOST}-") for one in nodes)}
+        hosts = [one.host for one in nodes if one.phase is Phase.ADMITTED]
+        return {"nodes": sum(not host.startswith(f"{LOST}-") for host in hosts), "moving": len(nodes) - len(hosts)}
 
     async def held(self, _: Json) -> Json:
         """The digest of the intent, the entries of the fullest switch, and who holds others than it should."""
