@@ -34,6 +34,7 @@ SLOW = 900.0
 RATE = 100.0
 """Requests a second while a cable is pulled."""
 STRANGER = "odyssey-lab-h3-vm9"
+SPREAD = ["h1", "h2", "h3-vm1", "h3-vm2"]
 _TRY = """
 import json, socket, sys
 def tried(address, port):
@@ -190,7 +191,7 @@ def _join_again(world: Pooled, token: str) -> str:
 
 class Comes(Machines):
     name = "machines-18"
-    title = "two machines boot and join, carry nodes under the same policy as bare hosts, and survive a pulled cable"
+    title = "two machines boot and join, each by a token of its own, and lose no more to a pulled cable than a bare host"
 
     async def live(self, world: Pooled, note: Note) -> Mapping[str, Any]:
         scaling = asyncio.create_task(world.scale(2))
@@ -207,18 +208,26 @@ class Comes(Machines):
         world.check("h3-vm1" in listed and "h3-vm2" in listed, f"host ls lacks a machine: {listed}")
         again = await asyncio.to_thread(_join_again, world, token)
         world.check("already used" in again, f"the token of h3-vm1 for a second time: {again}")
+        await world.hello(scale={"count": 4, "max": 4})
+        world.check(await world.hosts_of("web") == SPREAD, "not each host has a node")
+        cables = {host: await pulled(world, host) for host in ("h2", HOST)}
+        world.check(cables[HOST].failed <= cables["h2"].failed, f"lost on {HOST}: {cables[HOST].failures[:5]}")
+        world.check(cables[HOST].sent > 10 * RATE, f"only {cables[HOST].sent} requests: this machine is too busy")
+        told = {host: {"sent": one.sent, "failed": one.failed, "slowest": one.slowest} for host, one in cables.items()}
+        return {"bootSeconds": boot, "cable": told}
+
+
+class Policy(Machines):
+    name = "machines-policy"
+    title = "the shop on bare hosts and in two machines of one hypervisor: what is declared is open, and nothing else"
+
+    async def live(self, world: Pooled, note: Note) -> Mapping[str, Any]:
+        await world.scale(2)
         await world.set_secret()
         await world.apply("platform", world.document)
         placed = {name: await world.hosts_of(name) for name in ("lb", "app")}
-        world.check(placed["app"] == ["h1", "h2", "h3-vm1", "h3-vm2"] and len(set(placed["lb"])) == 3, str(placed))
-        note(f"the nodes stand on {placed}")
-        found = await matrix_holds(world)
-        note(f"the policy matrix: {found}")
-        bare, inside = await pulled(world, "h2"), await pulled(world, HOST)
-        world.check(inside.failed <= bare.failed, f"lost with the hypervisor's cable: {inside.failures[:5]}")
-        cables = {name: {"sent": one.sent, "failed": one.failed, "slowest": one.slowest} for name, one in
-                  (("bare", bare), ("hypervisor", inside))}  # fmt: skip
-        return {"bootSeconds": boot, "placed": placed, "policy": found, "cable": cables}
+        world.check(placed["app"] == SPREAD and len(set(placed["lb"])) == 3, f"the nodes stand on {placed}")
+        return {"placed": placed, **await matrix_holds(world)}
 
 
 class Fails(Machines):
@@ -270,7 +279,7 @@ class Goes(Machines):
         world.lab.virsh("define", str(by_hand))
         await world.scale(2)
         await world.hello(scale={"count": 4, "max": 4})
-        world.check(await world.hosts_of("web") == ["h1", "h2", "h3-vm1", "h3-vm2"], "not each host has a node")
+        world.check(await world.hosts_of("web") == SPREAD, "not each host has a node")
         async with world.load(20) as load:
             await load.reaches("start", 20)
             seconds = await world.scale(0)
