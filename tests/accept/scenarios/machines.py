@@ -191,7 +191,7 @@ def _join_again(world: Pooled, token: str) -> str:
 
 class Comes(Machines):
     name = "machines-18"
-    title = "two machines boot and join, each by a token of its own, and lose no more to a pulled cable than a bare host"
+    title = "two machines boot and join by their tokens, and lose no more to a pulled cable than a bare host"
 
     async def live(self, world: Pooled, note: Note) -> Mapping[str, Any]:
         scaling = asyncio.create_task(world.scale(2))
