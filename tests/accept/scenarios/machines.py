@@ -208,7 +208,7 @@ class Comes(Machines):
         world.check("h3-vm1" in listed and "h3-vm2" in listed, f"host ls lacks a machine: {listed}")
         again = await asyncio.to_thread(_join_again, world, token)
         world.check("already used" in again, f"the token of h3-vm1 for a second time: {again}")
-        await world.hello(scale={"count": 4, "max": 4})
+        await world.hello(scale={"min": 4, "max": 4})
         world.check(await world.hosts_of("web") == SPREAD, "not each host has a node")
         cables = {host: await pulled(world, host) for host in ("h2", HOST)}
         world.check(cables[HOST].failed <= cables["h2"].failed, f"lost on {HOST}: {cables[HOST].failures[:5]}")
@@ -236,7 +236,7 @@ class Fails(Machines):
 
     async def live(self, world: Pooled, note: Note) -> Mapping[str, Any]:
         await world.define(scale={"max": 2, "downAfter": 20})
-        await world.hello(placement={"labels": {"pool": "vm"}}, scale={"count": 1})
+        await world.hello(placement={"labels": {"pool": "vm"}}, scale={"min": 1, "max": 1})
         world.check(await world.hosts_of("web") == ["h3-vm1"], "the pool has not grown for the node")
         note("the pool has grown by itself")
         begun = time.monotonic()
@@ -278,7 +278,7 @@ class Goes(Machines):
         by_hand.write_text(f"<domain type='qemu'><name>{STRANGER}</name>{small}</domain>", encoding="ascii")
         world.lab.virsh("define", str(by_hand))
         await world.scale(2)
-        await world.hello(scale={"count": 4, "max": 4})
+        await world.hello(scale={"min": 4, "max": 4})
         world.check(await world.hosts_of("web") == SPREAD, "not each host has a node")
         async with world.load(20) as load:
             await load.reaches("start", 20)
