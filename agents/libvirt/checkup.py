@@ -7,9 +7,11 @@ import asyncio
 import os
 import shutil
 from collections.abc import Awaitable, Mapping
+from pathlib import Path
 from typing import Any
 
 from agents.libvirt import taps
+from agents.libvirt.disks import require_fit
 from agents.libvirt.programs import MachineError
 from agents.libvirt.settings import Libvirt
 from agents.libvirt.virsh import Virsh
@@ -29,10 +31,25 @@ async def look(settings: Libvirt) -> list[Finding]:
     return [*await asyncio.gather(_of_libvirt(settings), _of_network(settings.bridge)), _of_folder(settings)]
 
 
-async def beside(of_nodes: Awaitable[Mapping[str, Any]], settings: Libvirt) -> Mapping[str, Any]:
-    """The answer to `checkup`, with these findings too."""
-    answer, found = await asyncio.gather(of_nodes, look(settings))
+async def beside(
+    of_nodes: Awaitable[Mapping[str, Any]], settings: Libvirt | None, images: Mapping[str, int]
+) -> Mapping[str, Any]:
+    """The answer to `checkup`, with these findings too; `images` are those of pools, with the GiB of their disks."""
+    answer, found = await asyncio.gather(of_nodes, look(settings or Libvirt()))
+    if settings is None:
+        remedy = "name its bridge in the table [libvirt] of agent.toml (docs/hypervisors.md)"
+        found = [Finding("fault", "libvirt", "the inventory gives it machines, and it is no hypervisor", remedy)]
+    found += [_of_image(Path(image), gib) for image, gib in sorted(images.items())]
     return {**answer, "findings": [*answer["findings"], *(one.to_json() for one in found)]}
+
+
+def _of_image(image: Path, disk_gib: int) -> Finding:
+    try:
+        require_fit(image, image, disk_gib)
+    except (MachineError, OSError) as error:
+        text, _, remedy = str(error).partition("; ")
+        return Finding("fault", "host image", text, remedy or "copy there what `make host-image` builds")
+    return Finding("ok", "host image", f"{image} can be used")
 
 
 async def _of_libvirt(settings: Libvirt) -> Finding:
@@ -41,7 +58,7 @@ async def _of_libvirt(settings: Libvirt) -> Finding:
     try:
         offered = await Virsh(settings)("capabilities", timeout=ANSWER_SECONDS)
     except MachineError as error:
-        return Finding("fault", "libvirt", str(error), f"{_INSTALL}; systemctl restart libvirtd")
+        return Finding("fault", "libvirt", str(error), f"systemctl restart libvirtd; if it is missing: {_INSTALL}")
     if f"<domain type='{settings.type}'" not in offered:
         remedy = 'apt-get install qemu-system-x86; switch virtualization on in the firmware, or set type = "qemu"'
         return Finding("fault", "libvirt", f"libvirt offers no machines of the type {settings.type}", remedy)

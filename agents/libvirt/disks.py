@@ -62,7 +62,7 @@ class Disks:
 
     def check(self, spec: Spec) -> None:
         """See that the image can be used, and that a disk could grow to its size."""
-        _require_fit(spec.image, spec)
+        require_fit(spec.image, spec.image, spec.disk_gib)
         missing = [one for one in (self._copies, *self._copies.parents) if not one.exists()]
         for folder in reversed(missing):
             _make_folder(folder)
@@ -117,17 +117,22 @@ class Disks:
             await run("cp", "--reflink=auto", str(spec.image), str(draft), timeout=self._settings.copy_timeout)
             if _version(spec.image) != version:
                 raise MachineError(f"the image {spec.image} changed while it was read; repeat when it is complete")
-            _require_fit(draft, spec)
+            require_fit(draft, spec.image, spec.disk_gib)
+            try:
+                await run("qemu-img", "check", "-q", "-f", "qcow2", str(draft), timeout=self._settings.copy_timeout)
+            except MachineError as error:
+                raise MachineError(f"the image {spec.image} is damaged, or cut short; copy it again") from error
             await in_thread(_settle, draft, copy)
         return copy
 
 
-def _require_fit(file: Path, spec: Spec) -> None:
+def require_fit(file: Path, image: Path, disk_gib: int) -> None:
+    """See that `file`, which is `image` or a copy of it, can be used."""
     if not file.is_file():
-        raise MachineError(f"there is no image {spec.image}; copy there what `make host-image` builds")
-    with file.open("rb") as image:
-        if why := unfit(image.read(_HEADER.size), spec.disk_gib):
-            raise MachineError(f"the image {spec.image} {why}")
+        raise MachineError(f"there is no image {image}; copy there what `make host-image` builds")
+    with file.open("rb") as opened:
+        if why := unfit(opened.read(_HEADER.size), disk_gib):
+            raise MachineError(f"the image {image} {why}")
 
 
 def _version(image: Path) -> str:

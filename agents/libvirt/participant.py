@@ -95,8 +95,9 @@ class WithMachines(Participant):
         if method == "machines":
             check_call("agent-methods", method, params)
             return {"machines": self._hypervisor.told() if self._hypervisor is not None else {}}
-        if method == "checkup" and self._hypervisor is not None:
-            return await checkup.beside(self._nodes.call(method, params, progress), self._hypervisor.settings)
+        if method == "checkup" and (self._hypervisor is not None or "images" in params):
+            settings = self._hypervisor.settings if self._hypervisor is not None else None
+            return await checkup.beside(self._nodes.call(method, params, progress), settings, params.get("images", {}))
         return await self._nodes.call(method, params, progress)
 
     async def stream(self, method: str, params: Json, stream: Stream) -> Json:

@@ -20,7 +20,7 @@ from odyssey.model.naming import CONTROLLER, NETCONF
 from odyssey.model.sight import Sight, Silence, Told
 from odyssey.orchestrator.certificates import Certificates
 from odyssey.orchestrator.decider import Decider
-from odyssey.orchestrator.questions import Questions
+from odyssey.orchestrator.questions import Questions, each
 from odyssey.orchestrator.scaler import Scaler
 from odyssey.planning.participants import PARTICIPANTS, expected
 from odyssey.state.view import StateView
@@ -116,7 +116,9 @@ class Alarms:
             self._ask(CONTROLLER, "fabric"), self._ask(NETCONF, "devices"),
             *(self._ask(host, "observe") for host in hosts),
         )  # fmt: skip
-        vitals, (fabric, netconf, *seen) = await asyncio.gather(self._vitals(sorted(connected)), questions)
+        hypervisors = each((one.within for one in self._view.state().machines.values()), self._questions.machines)
+        own = self._vitals(sorted(connected))
+        vitals, domains, (fabric, netconf, *seen) = await asyncio.gather(own, hypervisors, questions)
         agents = dict(zip(hosts, seen, strict=True))
         held = self._view.held(rfc3339(time.time() - WAIT_SECONDS))
         # Of what changed while they were asked, answers may tell how it was.
@@ -124,7 +126,7 @@ class Alarms:
         return Sight(
             time.time(), dict(self._view.documents), connected=connected, left=self._hub.left(),
             fenced=self._hub.fenced(), epoch=self._hub.epoch, agents=agents, vitals=vitals,
-            refused=self._hub.gate.refused(), twins=self._hub.gate.twins(),
+            refused=self._hub.gate.refused(), twins=self._hub.gate.twins(), domains=domains,
             fabric=fabric, cables=await self._cables(fabric, agents), controllers=self._leading(), netconf=netconf,
             transactions=self._bus.unfinished(), held=held, certificates=self._certificates.known(),
             waits=self._decider.waits, blind=self._scaler.blind(), frozen=self._decider.frozen,

@@ -11,6 +11,7 @@ from odyssey.api.method import Answer, Asked, answers
 from odyssey.model.checkup import Examined, findings_of
 from odyssey.model.holdings import Holdings
 from odyssey.model.naming import CONTROLLER
+from odyssey.model.roster import Roster
 from odyssey.model.sight import Json, Silence, Told
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.state.view import StateView
@@ -43,7 +44,9 @@ class Checkup:
     async def _examine(self, host: str) -> Told:
         declared = self._view.documents.get("inventory", {}).get("hosts", {}).get(host, {})
         tagged = any(one.get("tagged") for one in declared.get("attachments", ()))
-        return await self._questions.told(host, "checkup", {"tagged": tagged})
+        pools = [roster.pool for roster in Roster.all(self._view.state()) if host in roster.hypervisors]
+        images = {"images": {one.shape.image: one.shape.disk for one in pools}} if declared.get("machines") else {}
+        return await self._questions.told(host, "checkup", {"tagged": tagged, **images})
 
     async def _reach(self, hosts: Mapping[str, Told]) -> dict[str, Sequence[Json]]:
         """Let each host try the next few: all pairs of a small cluster, and each firewall of a large one both ways."""

@@ -84,7 +84,7 @@ def _machine(roster: Roster, machine: Machine) -> Answer:
     name, state = machine.name, roster.state
     if name in state.booting:
         phase = "starting"
-    elif machine.leaving:
+    elif machine.leaving or machine in roster.displaced:
         phase = "draining"
     else:
         phase = "open" if name in state.present else "away"

@@ -146,7 +146,7 @@ def _waits(outlook: Outlook, network: Network, step: Move) -> str | None:
         if tried.count >= HELD:
             held = f"{HELD} nodes in a row failed, and no further one is tried until somebody says so"
             return f"{held} (odysseyctl deciding resume): {tried.reason}"
-        if tried.count and not _may_start(outlook, key, revision):
+        if refused is None and tried.count and not _may_start(outlook, key, revision):
             return f"the next node is started after a pause, for {tried.count} failed: {tried.reason}"
         if refused is not None:
             return refused.reason

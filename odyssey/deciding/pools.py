@@ -129,6 +129,7 @@ def _shrink(outlook: Outlook, roster: Roster, found: _Found) -> None:
     replacing = any(roster.outdated(one) for one in roster.staying) and len(roster.staying) == count > 0
     for machine in roster.booting[max(0, count - len(roster.staying)) + replacing :]:
         found.give_up[machine_document(machine.name)] = reason
+    found.give_up |= {machine_document(one.name): why for one in roster.booting if (why := roster.outdated(one))}
 
     def rank(machine: Machine) -> tuple[bool, bool, bool, int]:
         useful = machine.name in state.present and state.closed(machine.name) is None

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
 
-from odyssey.model import fabric_alarms, place_alarms
+from odyssey.model import fabric_alarms, machine_alarms, place_alarms
 from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.naming import NETCONF, full_key, is_controller, network_document
@@ -49,7 +49,7 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
     sources: tuple[Source, ...] = (
         _fenced, _twins, fabric_alarms.controllers, place_alarms.places, fabric_alarms.switches, _frozen, _hosts,
         _drains, _networks, _rollouts, _unkept, fabric_alarms.cables, fabric_alarms.ports, _transactions, _netconf,
-        _certificates, _disks,
+        _certificates, _disks, machine_alarms.hypervisors,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}
@@ -121,7 +121,7 @@ def _hosts(sight: Sight) -> Iterator[Alarm]:
             continue  # somebody works on it
         if host not in sight.connected:
             alarm = _away(sight, host, cut=cut)
-            yield replace(alarm, remedy=_of_machine(sight, host)) if host in sight.machines else alarm
+            yield replace(alarm, remedy=machine_alarms.remedy(sight, host)) if host in sight.machines else alarm
         elif cut:
             text = f"{host} is cut off: none of its cables is up{_carries(sight, host)}"
             remedy = f"look at its network cards and cables: odysseyctl host show {host}"
@@ -132,13 +132,6 @@ def _hosts(sight: Sight) -> Iterator[Alarm]:
                 hung, unit = "agent", "odyssey-agent"
             text = f"the {hung} of {host} does not answer: {shortened(told.reason)}"
             yield Alarm(Severity.MAJOR, f"host/{host}", text, f"on {host}: systemctl restart {unit}")
-
-
-def _of_machine(sight: Sight, machine: str) -> str:
-    """What to do about a virtual machine whose agent is away."""
-    domain = f"odyssey-{sight.inventory['cluster']}-{machine}"
-    again = f"on {sight.machines[machine]}, virsh destroy {domain} boots it anew"
-    return f"odysseyctl pool show tells what libvirt says; {again}; to replace it: odysseyctl host rm {machine} --lost"
 
 
 def _away(sight: Sight, host: str, *, cut: bool) -> Alarm:

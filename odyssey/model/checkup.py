@@ -10,7 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from odyssey.model.alarm import Alarm, Severity
-from odyssey.model.naming import CONTROLLER, NAMES, NETCONF, is_controller
+from odyssey.model.naming import CONTROLLER, NAMES, NETCONF, is_controller, maintenance_document
+from odyssey.model.places import command
 from odyssey.model.sight import Json, Sight, Silence, Told, part, port_subject, shortened
 from rdmp.checkup import Finding, of_certificate
 from rdmp.texts import named, plural
@@ -198,7 +199,9 @@ def _of_switch(sight: Sight, name: str, examined: Examined) -> Iterator[Finding]
         remedy = "once it is back: look at its power, and at its way to TCP port 6653"
         yield Finding("fault", "connection", f"{name} is out of use, and not connected", remedy)
     elif name in sight.unused:
-        yield Finding("warning", "use", f"{name} is out of use", f"odysseyctl switch maintenance {name} off")
+        place = sight.documents.get(maintenance_document(name), {}).get("place")
+        remedy = command(place, "uncordon") if place else f"odysseyctl switch maintenance {name} off"
+        yield Finding("warning", "use", f"{name} is out of use", remedy)
     elif not seen:
         yield Finding("fault", "connection", f"no controller tells of {name}", "mend the controller or the store first")
     elif seen["connected"]:

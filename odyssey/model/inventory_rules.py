@@ -19,7 +19,7 @@ from odyssey.model.fabric_rules import (
 from odyssey.model.faults import by_path, fault
 from odyssey.model.inventory import Fabric, Inventory, SwitchPort
 from odyssey.model.name_rules import zone_faults
-from odyssey.model.places import SITE
+from odyssey.model.places import SITE, called, command, hosts_in, known_places, switches_in
 from odyssey.model.pool_rules import pool_faults
 from odyssey.model.snapshot import Snapshot
 from rdmp.roles import reserved_role
@@ -37,7 +37,7 @@ def inventory_faults(inventory: Inventory, snapshot: Snapshot) -> tuple[Fault, .
         *owned_faults(inventory, _ports(inventory)),
         *agent_faults(inventory, snapshot),
         *_host_faults(inventory),
-        *_site_faults(inventory),
+        *_site_faults(inventory, snapshot),
         *attachment_faults(inventory),
         *carried_faults(inventory.fabric, snapshot),
         *pool_faults(inventory, snapshot),
@@ -98,12 +98,19 @@ def _host_faults(inventory: Inventory) -> Iterator[Fault]:
             nics.add(attachment.nic)
 
 
-def _site_faults(inventory: Inventory) -> Iterator[Fault]:
+def _site_faults(inventory: Inventory, snapshot: Snapshot) -> Iterator[Fault]:
     labels = {f"$.hosts.{name}": host.labels for name, host in inventory.hosts.items()}
     labels |= {f"$.fabric.switches.{name}": switch.labels for name, switch in inventory.fabric.switches.items()}
     for path, its in labels.items():
         if "/" in its.get(SITE, ""):
             yield fault(f"{path}.labels.{SITE}", its[SITE], "a name without a slash, which parts a site from a rack")
+    for place in sorted(snapshot.places.keys() - set(known_places(inventory))):
+        assert snapshot.inventory is not None
+        paths = [f"$.hosts.{name}" for name in hosts_in(snapshot.inventory, place)]
+        paths += [f"$.fabric.switches.{name}" for name in switches_in(snapshot.inventory, place)]
+        for path in sorted(labels.keys() & paths):  # under another name it would be in use again at once
+            expected = f"those of {called(place)}, which is not open; first: {command(place, 'uncordon')}"
+            yield fault(f"{path}.labels", dict(labels[path]), expected)
 
 
 def _change_faults(inventory: Inventory, snapshot: Snapshot) -> Iterator[Fault]:

@@ -62,6 +62,8 @@ class Sight:
     vitals: Mapping[str, Told] = field(default_factory=dict)
     """By participant, and of odysseyd, what a daemon tells of itself alone: `disk`, where its journal lies; its
     `release` and `time`, and by how many seconds that is `ahead` of ours, give or take `doubt`."""
+    domains: Mapping[str, Mapping[str, Json]] = field(default_factory=dict)
+    """By hypervisor, what it sees of each of its machines."""
     fabric: Told = field(default_factory=dict)
     """The controller's answer to `fabric`."""
     cables: Sequence[Json] = ()

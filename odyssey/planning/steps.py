@@ -184,6 +184,8 @@ class WatchStep:
     networks: Mapping[str, int] = field(default_factory=dict)
     host: str = ""
     pools: tuple[str, ...] = ()
+    at_least: bool = False
+    """Whether it is enough that they have no fewer, whatever else comes or goes."""
     place: str = ""
     switches: tuple[str, ...] = ()
 

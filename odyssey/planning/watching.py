@@ -37,7 +37,7 @@ class Standing:
 def stands(snapshot: Snapshot, step: WatchStep, why: Mapping[str, str]) -> list[Standing]:
     """How all stands that a step watches. `why` tells for networks what nothing can be done about yet."""
     found = [_rollout(snapshot, key, revision, why.get(key)) for key, revision in sorted(step.networks.items())]
-    found += [_pooled(snapshot, pool, why) for pool in step.pools]
+    found += [_pooled(snapshot, pool, why, at_least=step.at_least) for pool in step.pools]
     if step.place:
         found.append(_restored(snapshot, step) if step.switches else _vacated(snapshot, step.place, why))
     return [*found, *([_emptied(snapshot, step.host, why)] if step.host else [])]
@@ -71,12 +71,14 @@ def _closes(snapshot: Snapshot, platform: str) -> bool:
     return platform in snapshot.wanted and not stay
 
 
-def _pooled(snapshot: Snapshot, name: str, why: Mapping[str, str]) -> Standing:
+def _pooled(snapshot: Snapshot, name: str, why: Mapping[str, str], *, at_least: bool) -> Standing:
     """How far a pool has come to its machines."""
     roster = next((one for one in Roster.all(snapshot) if one.pool.name == name), None)
     if roster is None:
         return Standing(name, "the pool was removed", True, f"pool {name} was removed", code="superseded")
     parts = [f"{len(roster.staying)} of {plural(roster.wanted.count, 'machine')}"]
+    if at_least and len(roster.staying) >= roster.wanted.count:
+        return Standing(name, parts[0], True)
     parts += [f"{listed(one.name for one in roster.booting)} starting"] if roster.booting else []
     parts += [f"{one.name}: {_emptied(snapshot, one.name, why).text}" for one in roster.leaving]
     stopping = sorted(key.partition("/")[2] for key in snapshot.reserved if key.startswith("machine/"))
@@ -84,12 +86,12 @@ def _pooled(snapshot: Snapshot, name: str, why: Mapping[str, str]) -> Standing:
         return Standing(name, "; ".join([*parts, f"{listed(stopping)} powering off"]), False)
     if (roster.leaving or not roster.reached) and (error := why.get(roster.subject)) is not None:
         return Standing(name, "; ".join(parts), True, f"{error}; odysseyd goes on trying", code="unreached")
-    return Standing(name, "; ".join(parts), roster.reached and not _awaited(roster))
-
-
-def _awaited(roster: Roster) -> bool:
-    """Whether a machine has still to go; not one whose hypervisor is drained, and may be off for weeks."""
-    return any(roster.state.use(one.within).use != DRAINING for one in roster.leaving)
+    # Of a drained hypervisor nobody expects that it answers, so the pool does not complain.
+    off = [one for one in (*roster.leaving, *roster.displaced) if one.within not in snapshot.present]
+    if roster.reached and off:
+        later = f"{listed(one.name for one in off)} can be removed only when {off[0].within} is back"
+        return Standing(name, "; ".join(parts), True, later, waits=True, code="pending")
+    return Standing(name, "; ".join(parts), roster.reached and not (roster.leaving or roster.displaced))
 
 
 def _emptied(snapshot: Snapshot, host: str, why: Mapping[str, str]) -> Standing:

@@ -37,6 +37,7 @@ class Hypervisor(Recorder):
     running: dict[str, str] = field(default_factory=dict)
     hung: frozenset[str] = frozenset()
     sent: int = 0
+    state: str = "running"
 
     async def ask(self, method: str, machine: str) -> Json:
         answer: Json = await self.whole.runner(self.name).call(method, {"machine": machine}, PATIENCE)
@@ -68,7 +69,7 @@ class Hypervisor(Recorder):
             return await super().call(method, params, progress)
         self.sent += 1
         sent = {name: 0 if name in self.hung else self.sent for name in self.running}
-        return {"machines": {name: {"state": "running", "reason": "", "sent": count} for name, count in sent.items()}}
+        return {"machines": {name: {"state": self.state, "reason": "", "sent": count} for name, count in sent.items()}}
 
 
 class Controller(Recorder):
@@ -130,6 +131,8 @@ async def test_machines_join_carry_nodes_and_go_with_their_certificates(whole: O
     shown = (await whole.ask("pool.show", pool="vm"))["machines"]
     assert [(one["phase"], one["nodes"], one["domain"]["state"]) for one in shown] == [("open", 1, "running")] * 2
     assert not (await whole.ask("alarm.list"))["alarms"]
+    whole.members["h3"].state = "unknown"
+    assert [one["subject"] for one in (await whole.ask("alarm.list"))["alarms"]] == ["libvirt/h3"]
     assert (await scale(whole, 0, "down"))["state"] == "done"
     assert await hosts(whole) == ["h1", "h1", "h2", "h2"] and not whole.members["h3"].running
     await until(lambda: revoked(whole, "h3-vm1"), "the certificate is revoked")

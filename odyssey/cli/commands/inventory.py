@@ -13,6 +13,13 @@ from odyssey.cli.documents import read_document
 from odyssey.cli.submit import CallOptions, call_options, carry_out
 from odyssey.cli.table import Column
 
+_POOLS = (
+    Column("POOL", "pool"),
+    Column("CPUS", "cpus", right=True),
+    Column("MEMORY MIB", "memoryMiB", right=True),
+    Column("DISK GIB", "diskGiB", right=True),
+    Column("IMAGE", "image", spare=1),
+)
 _HOSTS = (
     Column("HOST", "host"),
     Column("LABELS", "labels", spare=2),
@@ -59,6 +66,8 @@ def show(app: App) -> None:
     app.out.table(_SWITCHES, switches, "none", "Switches")
     hosts = [{"host": name, **item, "ports": _ports(item)} for name, item in document.get("hosts", {}).items()]
     app.out.table(_HOSTS, hosts, "none", "Hosts")
+    if pools := document.get("pools"):
+        app.out.table(_POOLS, [{"pool": name, **item} for name, item in pools.items()], "none", "Pools")
 
 
 def _ports(item: Mapping[str, Any]) -> list[str]:

@@ -99,7 +99,7 @@ def _grown(snapshot: Snapshot, goal: Goal, refused: Builder) -> Plan | None:
             planned = {one.name: one.within for one in new if one.pool == roster.pool.name}
             wanted = PoolState(max(roster.wanted.count, len(roster.staying)), planned=planned)
             count(builder, roster.pool, wanted, "nodes find no room")
-        builder.wait(WatchStep(pools=tuple(names)))
+        builder.wait(WatchStep(pools=tuple(names), at_least=True))
         builder.notes.append("nodes find no room without more machines; once those are there, the rest is planned anew")
         with contextlib.suppress(PlanRefused):
             return builder.finish(goal.plan(builder))

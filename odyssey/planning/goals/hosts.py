@@ -118,6 +118,8 @@ class ReleaseGoal(Goal):
             for name, node in sorted(nodes.items()):
                 draft.change(fenced_document(self.host, name), None)
                 draft.hold(f"address/{node.address}")
+                if name not in builder.now.nodes:  # until it has stopped, its host would refuse another of the name
+                    draft.hold(node_document(name))
                 draft.stop(self.host, name, None)
                 draft.event("node.released", node=name, host=self.host)
             builder.add(draft)

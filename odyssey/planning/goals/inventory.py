@@ -9,7 +9,9 @@ from typing import Any
 
 from odyssey.model.inventory import Inventory
 from odyssey.model.inventory_rules import inventory_faults
-from odyssey.model.naming import network_document, pool_document
+from odyssey.model.naming import network_document, place_document, pool_document
+from odyssey.model.places import known_places
+from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import ALL_PLATFORMS, Builder
 from odyssey.planning.documents import intent
@@ -18,6 +20,7 @@ from odyssey.planning.goals.maintenance import follow
 from odyssey.planning.netconf import device_faults
 from odyssey.planning.operations import RETURN, Draft
 from odyssey.planning.steps import PlanRefused
+from rdmp.texts import plural
 
 
 @dataclass(frozen=True)
@@ -34,11 +37,7 @@ class InventoryGoal(Goal):
         if before is None or before.document != self.document:
             draft = Draft("set the inventory", RETURN)
             draft.change("inventory", self.document)
-            for name, pool in before.pools.items() if before is not None else ():
-                # To apply it for another reason undoes no `pool scale`.
-                same = name in inventory.pools and inventory.pools[name].count == pool.count
-                if name in builder.now.pools and not same:
-                    draft.change(pool_document(name), None)
+            _tidy(builder, draft, inventory)
             follow(builder, draft, inventory.holding(builder.now.machines.values()))
             after = builder.now.folded(draft.changes)
             draft.intend("admit", "inventory", inventory.for_controller(after.maintenance))
@@ -57,3 +56,19 @@ class InventoryGoal(Goal):
     def undone(self, before: Snapshot) -> Goal | None:
         """The first inventory of a cluster cannot be taken away."""
         return InventoryGoal(before.inventory.document) if before.inventory is not None else None
+
+
+def _tidy(builder: Builder, draft: Draft, inventory: Inventory) -> None:
+    """Forget what was said of pools and places that the inventory overrules or lacks, and tell what it replaces."""
+    now = builder.now
+    for place in sorted(now.places.keys() - set(known_places(inventory))):
+        draft.change(place_document(place), None)
+    for roster in Roster.all(now):
+        name, new = roster.pool.name, inventory.pools.get(roster.pool.name)
+        if name in now.pools and (new is None or new.count != roster.pool.count):  # else `pool scale` stands
+            draft.change(pool_document(name), None)
+        if new is not None and new.shape != roster.pool.shape and roster.machines:
+            builder.notes.append(
+                f"{plural(len(roster.machines), 'machine')} of pool {name} will be replaced, one after the other; "
+                "that needs room for one more, and leaves out those with a volume"
+            )

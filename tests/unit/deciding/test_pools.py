@@ -18,10 +18,12 @@ from odyssey.model.roster import Roster
 from odyssey.planning.documents import whole_intent
 from odyssey.planning.goals import (
     CountGoal,
+    FenceGoal,
     HostGoal,
     LoseHostGoal,
     MakeMachineGoal,
     PlaceGoal,
+    ReleaseGoal,
     RemoveMachineGoal,
     plan,
 )
@@ -158,6 +160,27 @@ def test_a_machine_that_boots_is_given_up_when_nobody_wants_it() -> None:
     outlook = cluster.look()
     outlook = replace(outlook, state=outlook.state.expecting(booting))
     assert tend(outlook, decide(outlook), {})[0].give_up == {"machine/h3-vm1": "pool vm wants 0 machines"}
+
+
+def test_a_machine_that_boots_an_image_which_was_corrected_is_given_up() -> None:
+    booting = {"machine/h3-vm1": {"machine": "h3-vm1", "pool": "vm", "within": "h3", **POOL, "image": "/wrong"}}
+    outlook = Cluster(World(snapshot({"inventory": pooled(count=1)}, pending=booting))).look()
+    assert "another image" in tend(outlook, decide(outlook), {})[0].give_up["machine/h3-vm1"]
+
+
+def test_a_place_that_is_drained_keeps_its_name_until_it_goes_as_a_whole() -> None:
+    cluster = cluster_of(in_sites("a", "b"))
+    cluster.world.reach(PlaceGoal("a", "draining"))
+    assert "site uncordon a" in refusal(cluster.world, wishes.set_inventory(in_sites("c", "b")))["$.hosts.h1.labels"]
+    del (without := in_sites("a", "b"))["hosts"]["h1"]
+    cluster.world.wish(wishes.set_inventory(without))
+    assert not cluster.world.state.places
+
+
+def test_the_name_of_a_fenced_node_is_held_until_its_host_has_stopped_it() -> None:
+    cluster = cluster_of(pooled(count=1), app=network(1, **INSIDE))
+    cluster.world.reach(FenceGoal("h3-vm1", ("shop/app",), "it is lost"))
+    assert "node/shop-app-1" in plan(cluster.world.state, ReleaseGoal("h3-vm1")).locks
 
 
 def test_a_hypervisor_where_a_machine_failed_is_left_alone_for_a_while() -> None:
@@ -338,6 +361,8 @@ def test_a_drained_hypervisor_that_is_off_holds_up_nothing() -> None:
     cluster.go(30)
     (roster,) = Roster.all(cluster.world.state)
     assert [one.shape.disk for one in roster.staying] == [9, 9] and roster.leaving and not waits(cluster)
+    (standing,) = stands(cluster.world.state, WatchStep(pools=("vm",)), {})
+    assert standing.waits and standing.error == "h2-vm1 can be removed only when h2 is back"
 
 
 # Scaling by itself
