@@ -20,7 +20,7 @@ from odyssey.model.machines import Machine
 from odyssey.model.naming import machine_document
 from odyssey.model.platform import Network
 from odyssey.model.roster import Roster
-from odyssey.model.sight import NO_ROOM
+from odyssey.model.sight import NO_MACHINE, NO_ROOM
 from odyssey.model.state import ADMITTED, STANDBY
 from odyssey.planning.goals import LeaveGoal, MakeMachineGoal, PoolGoal, RemoveMachineGoal
 from odyssey.planning.machines import Hypervisors
@@ -31,6 +31,8 @@ PAUSES = (30.0, 60.0, 120.0, 300.0)
 """Seconds for which a hypervisor is left alone after one, two ... machines in a row failed there."""
 BOOTS = 8
 """Machines of one pool that are made at a time."""
+PATIENCE = 3
+"""So often the removal of a machine fails until that is told."""
 STALE = 30.0
 """Seconds between two looks after which nobody knows what was needed in between."""
 
@@ -88,17 +90,18 @@ def _grow(outlook: Outlook, roster: Roster, hypervisors: Hypervisors, found: _Fo
             found.goals.append(Decision(LeaveGoal(machine.name, False, why), why, f"machine {machine.name}"))
             missing -= 1
     former = [one for one in roster.machines if not one.leaving and one not in roster.staying]
+    former.sort(key=roster.has_successor)
     old = next((one for one in roster.staying if roster.outdated(one) and _can_go(roster, one)), None)
     if old is not None and roster.reached:  # one at a time, and the new one first
         missing, former, reason = 1, [old], f"in place of {old.name}: {roster.outdated(old)}"
     avoid = dict(_failed(outlook, roster))
     for number in range(min(missing, BOOTS - len(roster.booting))):
-        networks = roster.networks(former[-missing:][number]) if number < len(former) else []
+        networks = roster.networks(former[number]) if number < len(former) else []
         try:
             machine = hypervisors.place(pool, avoid, networks)
         except PlanRefused as refused:
             if not roster.booting:
-                found.waits[roster.subject] = f"{reason}, and none can be made; {_of_each(refused)}"
+                found.waits[roster.subject] = f"{reason}, and {NO_MACHINE}; {_of_each(refused)}"
             continue
         found.goals.append(Decision(MakeMachineGoal(machine.document(), reason), reason, f"machine {machine.name}"))
 
@@ -123,7 +126,7 @@ def _can_go(roster: Roster, machine: Machine) -> bool:
 
 
 def _shrink(outlook: Outlook, roster: Roster, found: _Found) -> None:
-    """Give up what is not there yet, drain those that are too many, and remove those that are empty."""
+    """Give up what is not there yet, and drain those that are too many."""
     state, count = outlook.state, roster.wanted.count
     reason = f"pool {roster.pool.name} wants {plural(count, 'machine')}"
     replacing = any(roster.outdated(one) for one in roster.staying) and len(roster.staying) == count > 0
@@ -131,22 +134,32 @@ def _shrink(outlook: Outlook, roster: Roster, found: _Found) -> None:
         found.give_up[machine_document(machine.name)] = reason
     found.give_up |= {machine_document(one.name): why for one in roster.booting if (why := roster.outdated(one))}
 
-    def rank(machine: Machine) -> tuple[bool, bool, bool, int]:
+    def rank(machine: Machine) -> tuple[bool, bool, bool, bool, int]:
         useful = machine.name in state.present and state.closed(machine.name) is None
-        return not _can_go(roster, machine), not roster.outdated(machine), useful, roster.nodes[machine.name]
+        current = not roster.outdated(machine)
+        needed = current or not roster.has_successor(machine)
+        return not _can_go(roster, machine), current, needed, useful, roster.nodes[machine.name]
 
     free = [one for one in roster.staying[::-1] if one.name not in roster.volumes]
     surplus = max(0, len(roster.staying) - count)
-    replaced = [one for one in roster.displaced if len(roster.staying) >= count and one.within in state.present]
+    emptied = (one for one in roster.displaced if not roster.nodes[one.name] and one.within in state.present)
+    replaced = emptied if len(roster.staying) >= count else ()
     for machine in (*sorted(free, key=rank)[:surplus], *replaced):
         why = roster.outdated(machine) or reason
         found.goals.append(Decision(LeaveGoal(machine.name, True, why), why, f"machine {machine.name}"))
     if surplus > len(free):
         names = ", ".join(one.name for one in roster.staying if one.name in roster.volumes)
         found.waits[roster.subject] = f"{reason}, and volumes lie on {names} (odysseyctl volume ls)"
-    decided = {one.subject for one in found.goals}
+    _remove(outlook, roster, found)
+
+
+def _remove(outlook: Outlook, roster: Roster, found: _Found) -> None:
+    """Remove those that are leaving and empty."""
+    state, decided = outlook.state, {one.subject for one in found.goals}
     for machine in (one for one in roster.leaving if f"machine {one.name}" not in decided):
         if roster.answers(machine):
+            if (tried := outlook.tries.get(f"{roster.subject}/{machine.name}", Tries())).count >= PATIENCE:
+                found.waits.setdefault(roster.subject, f"{machine.name} cannot be removed: {tried.reason}")
             if not roster.nodes[machine.name] and machine.name not in outlook.busy:
                 found.goals.append(Decision(RemoveMachineGoal(machine.name), "it is empty", f"machine {machine.name}"))
         elif machine.within in state.present:  # only the machine itself can say that no volume lies there

@@ -96,7 +96,7 @@ class Roster:
 
     def may_stay(self, machine: Machine) -> bool:
         """Whether a machine that is leaving is as good as a new one."""
-        return not self.outdated(machine) and not self.gone(machine)
+        return not self.outdated(machine) and self.answers(machine)
 
     def outdated(self, machine: Machine) -> str | None:
         """Why another machine should take the place of this one; None if it is as wanted."""
@@ -123,3 +123,10 @@ class Roster:
         nodes: tuple[NodeState | Fenced, ...] = (*self.state.nodes.values(), *self.state.fenced.values())
         found = map(self.state.made, sorted({node.key for node in nodes if node.host == machine.name}))
         return [kept(self.state, network) for network in found if network is not None]
+
+    def has_successor(self, machine: Machine) -> bool:
+        """Whether there is an empty machine as the pool wants them, or comes, in which its nodes may stand."""
+        assert self.state.inventory is not None
+        new = (one for one in (*self.staying, *self.booting) if not self.outdated(one) and not self.nodes[one.name])
+        networks = self.networks(machine)
+        return any(all(host.matches(one.labels) for one in networks) for host in map(self.state.inventory.host_of, new))

@@ -21,6 +21,8 @@ NO_ROOM = "no host can take"
 """How it begins when a network waits for room."""
 NO_QUOTA = "the quota has no room for"
 """The same where the hosts have it."""
+NO_MACHINE = "none can be made"
+"""In what a pool waits for that lacks a machine."""
 IN_WORK = "a call works on it"
 """Begins what a network waits for while a call holds it."""
 

@@ -29,7 +29,7 @@ from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.steps import STALE_SECONDS
 from odyssey.orchestrator.witnesses import Witnesses
-from odyssey.planning.goals import MakeMachineGoal, StartGoal, TaskGoal, WithdrawGoal
+from odyssey.planning.goals import MakeMachineGoal, RemoveMachineGoal, StartGoal, TaskGoal, WithdrawGoal
 from odyssey.planning.quotas import QUOTA_PATH
 from odyssey.planning.steps import Fetch
 from odyssey.state.store import StoreError
@@ -261,15 +261,17 @@ class Decider:
         return since, begun
 
     async def _pursue(self, decision: Decision) -> None:
+        wish = _wish(decision, self._view.state())
         try:
             if (unfit := await self._unfit(decision)) is not None:
                 return self._unready(decision, unfit)
             state = self._view.state()
             ill = [state.nodes[name] for name in decision.ill if name in state.nodes]
-            away, wish = self._missing(decision), _wish(decision, state)
+            away = self._missing(decision)
             answer = await self._engine.pursue(decision.goal, decision.reason, SUBJECT)
             if answer["state"] == "failed" and wish is not None:
                 self._count(wish, answer["error"]["message"])
+                self._rest(decision)
             elif answer["state"] == "failed":
                 self._failed(decision, answer["error"], away)
             else:
@@ -279,6 +281,9 @@ class Decider:
                 told = (f"{one.found}: {one.expected.partition('; ')[2] or one.expected}" for one in error.faults)
                 lack = NO_QUOTA if any(one.path == QUOTA_PATH for one in error.faults) else NO_ROOM
                 self._refused[_revision(goal)] = Tries(1, time.time(), f"{lack} {'; '.join(told)}")
+            elif error.code == "refused" and wish is not None:
+                self._count(wish, "; ".join(one.message for one in error.faults))
+                self._rest(decision)
             elif error.code == "busy":
                 self._rest(decision)
             else:
@@ -360,11 +365,14 @@ def _recent(tries: Mapping[str, Tries], state: Snapshot, since: float) -> dict[s
 
 
 def _wish(decision: Decision, state: Snapshot) -> str | None:
-    """What a machine that fails speaks against: its hypervisor, for what is wanted of its pool now."""
-    if not isinstance(goal := decision.goal, MakeMachineGoal):
+    """What a failure speaks against, for what is wanted of a pool now: a hypervisor, or a machine that is to go."""
+    if isinstance(goal := decision.goal, MakeMachineGoal):
+        pool, host = goal.machine["pool"], goal.machine["within"]
+    elif isinstance(goal, RemoveMachineGoal) and goal.machine in state.machines:
+        pool, host = state.machines[goal.machine].pool, goal.machine
+    else:
         return None
-    rosters = (one for one in Roster.all(state) if one.pool.name == goal.machine["pool"])
-    return next((f"{roster.subject}/{goal.machine['within']}" for roster in rosters), None)
+    return next((f"{roster.subject}/{host}" for roster in Roster.all(state) if roster.pool.name == pool), None)
 
 
 def _revision(goal: StartGoal | TaskGoal) -> str:

@@ -34,6 +34,8 @@ def known_volumes(snapshot: Snapshot) -> dict[At, Volume]:
                 network = snapshot.network(key)
                 names = network.volumes(node).values() if network is not None else (volume_name(node),)
                 known |= {(host, name): Volume(node, key) for name in names}
+    for machine in (one for one in snapshot.machines.values() if one.holds):  # somebody may have removed it by hand
+        known.setdefault((machine.name, machine.holds), Volume(machine.holds.rpartition("-")[0]))
     for host in snapshot.holdings:
         for name, volume in (snapshot.volumes_of(host) or {}).items():
             known[host, name] = replace(volume, network=volume.network or owners.get((host, volume.node)))

@@ -10,6 +10,7 @@ from odyssey.model.hosts import DRAINING
 from odyssey.model.places import called, hosts_in
 from odyssey.model.revisions import DONE, FAILED, PAUSED
 from odyssey.model.roster import Roster
+from odyssey.model.sight import NO_MACHINE
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.operations import listed
@@ -77,10 +78,13 @@ def _pooled(snapshot: Snapshot, name: str, why: Mapping[str, str], *, at_least: 
     if roster is None:
         return Standing(name, "the pool was removed", True, f"pool {name} was removed", code="superseded")
     parts = [f"{len(roster.staying)} of {plural(roster.wanted.count, 'machine')}"]
-    if at_least and len(roster.staying) >= roster.wanted.count:
-        return Standing(name, parts[0], True)
     parts += [f"{listed(one.name for one in roster.booting)} starting"] if roster.booting else []
-    parts += [f"{one.name}: {_emptied(snapshot, one.name, why).text}" for one in roster.leaving]
+    if at_least:  # whoever waits so may know of one platform alone, and needs no more
+        over = len(roster.staying) >= roster.wanted.count
+        if not over and NO_MACHINE in why.get(roster.subject, ""):
+            return Standing(name, parts[0], True, f"pool {name} does not grow (odysseyctl pool show)", code="unreached")
+        return Standing(name, "; ".join(parts), over)
+    parts += [f"{one.name}: {_emptied(snapshot, one.name, why).text}" for one in (*roster.leaving, *roster.displaced)]
     stopping = sorted(key.partition("/")[2] for key in snapshot.reserved if key.startswith("machine/"))
     if stopping := [one for one in stopping if one not in snapshot.machines and one not in snapshot.booting]:
         return Standing(name, "; ".join([*parts, f"{listed(stopping)} powering off"]), False)

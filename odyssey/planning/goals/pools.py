@@ -10,7 +10,7 @@ from typing import Any
 from odyssey.model.faults import fault
 from odyssey.model.holdings import Volume
 from odyssey.model.machines import Machine, Pool, PoolState
-from odyssey.model.naming import machine_document, pool_document
+from odyssey.model.naming import machine_document, pool_document, volume_name
 from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.thresholds import Hold
@@ -145,7 +145,7 @@ class RemoveMachineGoal(Goal):
         roster, volumes = Roster(now, existing_pool(now, machine.pool)), now.volumes_of(machine.name)
         if volumes is None:
             raise PlanRefused(fault(f"$.hosts.{machine.name}", "no answer", "its agent to tell its volumes"))
-        if kept := sorted(name for name, volume in volumes.items() if _has_data(now, volume)):
+        if kept := sorted(name for name, volume in volumes.items() if _has_data(now, name, volume)):
             draft = Draft(f"keep machine {machine.name}", ADD)
             draft.change(machine_document(machine.name), replace(machine, leaving=False, holds=kept[0]).document())
             tell(draft, "machine.kept", machine, f"{listed(kept)} would go with it")
@@ -155,10 +155,10 @@ class RemoveMachineGoal(Goal):
         return ()
 
 
-def _has_data(snapshot: Snapshot, volume: Volume) -> bool:
+def _has_data(snapshot: Snapshot, name: str, volume: Volume) -> bool:
     """Whether a volume is more than what the image of a node without data declares: nodes leave those behind."""
     network = snapshot.network(volume.network or "")
-    return network is None or network.stateful
+    return network is None or network.stateful or name == volume_name(volume.node)
 
 
 def remove(builder: Builder, machine: Machine, reason: str) -> None:

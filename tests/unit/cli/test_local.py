@@ -251,7 +251,7 @@ def test_every_command_has_help_and_json(path: tuple[str, ...], command: click.C
     result = run(*path, "--help")
     assert result.exit_code == 0
     assert command.help
-    if not isinstance(command, click.Group) and path != ("completion",):
+    if not isinstance(command, click.Group) and path not in (("completion",), ("lab", "virsh")):
         assert "--output" in result.stdout
 
 

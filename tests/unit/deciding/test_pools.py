@@ -297,20 +297,21 @@ def test_the_hypervisor_keeps_the_secrets_that_machines_may_need() -> None:
     assert uses(cluster.world.state)["shop/key"].hosts == {"h3"}
 
 
-def lies(cluster: Cluster, host: str, key: str = "shop/db") -> None:
-    """Let a host tell of a volume."""
+def lies(cluster: Cluster, host: str, name: str, key: str) -> None:
+    """Let a host tell of one volume."""
     state = cluster.world.state
-    held = replace(state.holdings[host], volumes={"shop-db-1-data": Volume("shop-db-1", key)})
+    held = replace(state.holdings[host], volumes={name: Volume(name.rpartition("-")[0], key)})
     cluster.world.state = replace(state, holdings={**state.holdings, host: held})
 
 
-def test_a_volume_that_only_the_machine_knows_keeps_it_until_somebody_removes_that() -> None:
+@pytest.mark.parametrize(("name", "key"), [("shop-db-1-0123", "shop/db"), ("shop-app-1-data", "shop/app")])
+def test_a_volume_that_only_the_machine_knows_keeps_it_until_somebody_removes_that(name: str, key: str) -> None:
     cluster = cluster_of(pooled(count=1), app=network(1))
-    lies(cluster, "h3-vm1")
+    lies(cluster, "h3-vm1", name, key)
     scaled(cluster, 0)
     assert "volumes lie on h3-vm1" in waits(cluster)
-    cluster.world.wish(wishes.remove_volumes(("h3-vm1/shop-db-1-data",)))
-    lies(cluster, "h3-vm1", "shop/app")  # what an image declares is no data
+    lies(cluster, "h3-vm1", "shop-app-2-0123", "shop/app")  # gone by hand; and what an image declares is no data
+    cluster.world.wish(wishes.remove_volumes((f"h3-vm1/{name}",)))
     cluster.go(5)
     assert not cluster.world.state.machines
 
@@ -341,6 +342,15 @@ def test_a_machine_is_replaced_in_the_site_that_its_nodes_keep_to() -> None:
     cluster.world.wish(wishes.set_inventory(in_sites("a", "b", count=1, diskGiB=9)))
     cluster.go(60)
     assert list(cluster.world.state.machines) == ["h1-vm2"] and hosts_of(cluster) == ["h1-vm2"] * 2
+
+
+def test_the_machine_goes_that_was_replaced_and_not_the_one_with_the_fewest_nodes() -> None:
+    sites = {name: {"labels": {"pool": "vm", "site": name}} for name in "ab"}
+    networks = {"app": network(1, count=2, placement=sites["a"]), "web": network(2, placement=sites["b"])}
+    cluster = cluster_of(in_sites("a", "b", count=2), **networks)
+    cluster.world.wish(wishes.set_inventory(in_sites("a", "b", count=2, diskGiB=9)))
+    cluster.go(100)
+    assert sorted(cluster.world.state.machines) == ["h1-vm2", "h2-vm2"]
 
 
 def test_the_machines_of_a_drained_site_are_replaced_in_one_other_site() -> None:
