@@ -10,7 +10,7 @@ import string
 from collections.abc import Mapping
 from typing import Any
 
-from odyssey.model.naming import network_document, network_key, task_node
+from odyssey.model.naming import network_document, network_key, node_document, task_node
 from odyssey.orchestrator.engine import Engine
 from odyssey.planning.goals import RunGoal
 from rdmp.hub import Hub
@@ -82,7 +82,7 @@ class Runs:
 
     async def _end(self, node: str, work: asyncio.Task[Json]) -> None:
         while not work.done():
-            self._engine.give_up(node, "its command has ended")
+            self._engine.give_up(node_document(node), "its command has ended")
             await asyncio.wait([work], timeout=_LAST)
         work.exception()
 

@@ -49,6 +49,9 @@ class Participants:
         images = dict.fromkeys(needs.images, "sha256:" + "0" * 64)
         return {host: Holdings(images, volumes=self.volumes.get(host), exchange="[::]:7422") for host in self.hosts}
 
+    async def holdings_for_many(self, needs: Needs) -> dict[str, Holdings]:
+        return await self.holdings(needs)
+
     def agents(self) -> frozenset[str]:
         return frozenset(self.hosts)
 

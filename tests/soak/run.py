@@ -206,8 +206,10 @@ async def site(seed: int, options: Mapping[str, Any] | None = None) -> AsyncIter
         shutil.rmtree(folder, ignore_errors=True)
 
 
-async def soak_for(seconds: float, seed: int = 1, busy: float = BUSY_SECONDS, *, judged: bool = True) -> Result:
-    """Run; returns what was seen."""
+async def soak_for(
+    seconds: float, seed: int = 1, busy: float = BUSY_SECONDS, *, judged: bool = True, reconnects: int = 0
+) -> Result:
+    """Run for `seconds`, and on a busy machine until there were so many `reconnects`; returns what was seen."""
     run("ip", "netns", "list")  # fails at once where this is not root on Linux
     async with site(seed) as soak:
         await soak.prepare()
@@ -216,6 +218,9 @@ async def soak_for(seconds: float, seed: int = 1, busy: float = BUSY_SECONDS, *,
         await soak.quiet(0.0)
         while (passed := asyncio.get_running_loop().time() - began) < seconds:
             await soak.busy(min(busy, seconds - passed))
+            await soak.quiet(asyncio.get_running_loop().time() - began)
+        while soak.result.reconnects < reconnects and not soak.result.faults:
+            await soak.busy(busy)
             await soak.quiet(asyncio.get_running_loop().time() - began)
         await soak.all_there()
         soak.verdict(judged=judged)
