@@ -212,7 +212,9 @@ class Comes(Machines):
         world.check(await world.hosts_of("web") == SPREAD, "not each host has a node")
         cables = {host: await pulled(world, host) for host in ("h2", HOST)}
         world.check(cables[HOST].failed <= cables["h2"].failed, f"lost on {HOST}: {cables[HOST].failures[:5]}")
-        world.check(cables[HOST].sent > 10 * RATE, f"only {cables[HOST].sent} requests: this machine is too busy")
+        # A request may wait longer than the cable is out, so nodes that do not change over show here, not as failures.
+        sent = cables[HOST].sent
+        world.check(sent > 10 * RATE, f"only {sent} requests: nodes did not change over, or this machine is too busy")
         told = {host: {"sent": one.sent, "failed": one.failed, "slowest": one.slowest} for host, one in cables.items()}
         return {"bootSeconds": boot, "cable": told}
 
