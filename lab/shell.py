@@ -11,6 +11,9 @@ from pathlib import Path
 COMMAND_TIMEOUT = 60.0
 """Seconds that one command may take."""
 
+UNMOUNT_TIMEOUT = 10.0
+"""Seconds that a mount may stay busy."""
+
 POLL_INTERVAL = 0.03
 """Seconds between two looks at a condition."""
 
@@ -53,12 +56,25 @@ def wait_until(
         time.sleep(poll)
 
 
-def unmount_below(directory: Path) -> None:
-    """Unmount whatever is mounted below a directory, the deepest first."""
+def unmount_below(directory: Path, timeout: float = UNMOUNT_TIMEOUT) -> None:
+    """Unmount whatever is mounted below a directory, the deepest first.
+
+    A killed process loses its command line before its files, so a mount can be busy when no search finds its user any
+    more: containerd, which dies with its engine. Raises LabError if one is still there after `timeout` seconds.
+    """
+    deadline = time.monotonic() + timeout
+    while mounts := _mounts_below(directory):
+        try:
+            run(["umount", *mounts])
+        except LabError:
+            if time.monotonic() >= deadline:
+                raise
+            time.sleep(POLL_INTERVAL)
+
+
+def _mounts_below(directory: Path) -> list[str]:
     mounts = [line.split()[1] for line in Path("/proc/mounts").read_text(encoding="utf-8").splitlines()]
-    for mount in sorted(mounts, reverse=True):
-        if mount.startswith(f"{directory}/"):
-            run(["umount", mount])
+    return sorted((mount for mount in mounts if mount.startswith(f"{directory}/")), reverse=True)
 
 
 def tail(log: Path | None, lines: int = 5) -> str:

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from lab import Lab, LabError, Settings, netns, processes
-from lab.shell import run, wait_until
+from lab.shell import run, unmount_below, wait_until
 from lab.switches import Switch
 
 pytestmark = pytest.mark.lab
@@ -143,6 +143,20 @@ def test_a_host_without_power_is_gone_and_comes_back_on_the_same_ports(lab: Lab)
     wait_until(lambda: carrier(lab, "h3", "eth0"), 5, "return of the carrier")
     with pinging(lab, "h1", "h3") as answers:
         wait_until(answers, 10, "ping over the new cables")
+
+
+def test_a_busy_mount_is_waited_for_but_not_for_ever(lab: Lab) -> None:
+    directory = lab.settings.directory / "busy"
+    mount = directory / "data"
+    mount.mkdir(parents=True)
+    run(["mount", "-t", "tmpfs", "none", str(mount)])
+    with subprocess.Popen(["sh", "-c", "read _; sleep 0.3"], cwd=mount, stdin=subprocess.PIPE) as user:
+        with pytest.raises(LabError, match=f"umount {mount}: exit code 32"):
+            unmount_below(directory, timeout=0.1)
+        assert user.stdin is not None
+        user.stdin.close()
+        unmount_below(directory)
+        assert not mount.is_mount()
 
 
 def test_a_killed_engine_is_started_again(lab: Lab) -> None:
