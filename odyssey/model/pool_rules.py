@@ -33,6 +33,7 @@ def pool_faults(inventory: Inventory, snapshot: Snapshot) -> Iterator[Fault]:
             expected = "0 on a hypervisor with tagged NICs: its own VLAN interfaces would take the frames of machines"
             yield fault(f"$.hosts.{name}.capacity.nodes", host.nodes, expected)
     yield from _machine_faults(inventory, snapshot)
+    yield from _hypervisor_faults(inventory, snapshot)
 
 
 def _pool_faults(pool: Pool, inventory: Inventory) -> Iterator[Fault]:
@@ -55,6 +56,16 @@ def _pool_faults(pool: Pool, inventory: Inventory) -> Iterator[Fault]:
         need = f"{max(1, pool.clamp(pool.count))} of {shape.cpus} cpus and {shape.memory} MiB"
         names = named([host.name for host in hypervisors])
         yield fault(path, need, f'machines that fit: "machines" and "capacity" of {names} have room for {room}')
+
+
+def _hypervisor_faults(inventory: Inventory, snapshot: Snapshot) -> Iterator[Fault]:
+    """A limit is not lowered below what is there; one that a restore has left too low holds up no other change."""
+    machines = {**snapshot.machines, **snapshot.booting}
+    for name, host in inventory.hosts.items():
+        held = sorted(one.name for one in machines.values() if one.within == name)
+        if held and snapshot.inventory and host.machines < min(len(held), snapshot.inventory.hosts[name].machines):
+            expected = f"at least {len(held)}, for {named(held)}; first: odysseyctl host drain {name}, or pool scale"
+            yield fault(f"$.hosts.{name}.machines", host.machines, expected)
 
 
 def _machine_faults(inventory: Inventory, snapshot: Snapshot) -> Iterator[Fault]:

@@ -13,11 +13,10 @@ import pytest
 from odyssey.deciding.decide import decide
 from odyssey.deciding.outlook import Tries
 from odyssey.deciding.pools import tend
-from odyssey.model.holdings import Holdings, Volume
+from odyssey.model.holdings import Volume
 from odyssey.model.roster import Roster
 from odyssey.planning.documents import whole_intent
 from odyssey.planning.goals import (
-    CountGoal,
     FenceGoal,
     HostGoal,
     LoseHostGoal,
@@ -28,56 +27,27 @@ from odyssey.planning.goals import (
     plan,
 )
 from odyssey.planning.secrets import uses
-from odyssey.planning.steps import PlanOptions, PlanRefused, WatchStep
+from odyssey.planning.steps import PlanRefused, WatchStep
 from odyssey.planning.watching import stands
 from odyssey.settling.members import Member
 from tests.unit.deciding.cluster import Cluster
+from tests.unit.deciding.pools import (
+    COUNT,
+    INSIDE,
+    KEEP,
+    POOL,
+    away,
+    cluster_of,
+    hosts_of,
+    in_sites,
+    pooled,
+    scaled,
+    waits,
+    want,
+)
 from tests.unit.planning import wishes
 from tests.unit.planning.test_settling import members, settled
-from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, refusal, snapshot, titles
-
-POOL = {"image": "/images/host-1.qcow2", "cpus": 2, "memoryMiB": 2048, "diskGiB": 8}
-INSIDE: Json = {"placement": {"labels": {"pool": "vm"}}}
-KEEP: Json = {"placement": {**INSIDE["placement"], "keep": "site"}}
-COUNT = "$.data[0].System.Pool.count"
-
-
-def pooled(hypervisors: tuple[str, ...] = ("h3",), document: Json | None = None, **pool: Any) -> Json:
-    """Each hypervisor holds three machines and no node, and each machine has room for four nodes."""
-    document = document or inventory()
-    for name in hypervisors:
-        document["hosts"][name]["machines"] = 3
-        document["hosts"][name]["capacity"]["nodes"] = 0
-    return {**document, "pools": {"vm": POOL | pool}}
-
-
-def cluster_of(document: Json, **networks: Json) -> Cluster:
-    start = snapshot({"inventory": document})
-    holdings = {host: replace(held, exchange="192.0.2.1:7422") for host, held in start.holdings.items()}
-    cluster = Cluster(World(replace(start, holdings=holdings)))
-    cluster.settle()
-    if networks:
-        cluster.world.wish(wishes.apply_platform(platform(networks)))
-    return Cluster(cluster.world, cluster.now)
-
-
-def scaled(cluster: Cluster, count: int, **more: Any) -> None:
-    cluster.world.state = replace(cluster.world.state, time=cluster.now)
-    cluster.world.wish(wishes.scale_pool("vm", count, **more))
-    cluster.go(30)
-
-
-def hosts_of(cluster: Cluster, name: str = "app") -> list[str]:
-    return sorted(node.host for node in cluster.world.state.admitted(f"shop/{name}"))
-
-
-def away(cluster: Cluster, *hosts: str) -> None:
-    cluster.world.state = replace(cluster.world.state, present=cluster.world.state.present - set(hosts))
-
-
-def waits(cluster: Cluster) -> str:
-    (roster,) = Roster.all(cluster.world.state)
-    return cluster.go(1).waits.get(roster.subject, "")
+from tests.unit.planning.worlds import World, inventory, network, opening, platform, refusal, snapshot, titles
 
 
 def test_to_the_fabric_a_node_in_a_machine_stands_on_the_hypervisor() -> None:
@@ -241,6 +211,19 @@ def test_an_inventory_is_refused_that_machines_cannot_stand_on(change: Any, path
     assert words in refusal(world, wishes.set_inventory(document))[path]
 
 
+def test_a_hypervisor_is_not_given_fewer_places_than_it_holds_machines() -> None:
+    cluster, document = cluster_of(pooled(("h2", "h3"), count=4)), pooled(("h2", "h3"), count=4)
+    document["hosts"]["h3"]["machines"] = 1
+    assert "at least 2" in refusal(cluster.world, wishes.set_inventory(document))["$.hosts.h3.machines"]
+    del document["hosts"]["h3"]["machines"]
+    assert "host drain h3" in refusal(cluster.world, wishes.set_inventory(document))["$.hosts.h3.machines"]
+    scaled(cluster, 2)
+    cluster.world.reach(HostGoal("h3", "draining"))
+    cluster.go(60)
+    cluster.world.wish(wishes.set_inventory(document))
+    assert sorted(cluster.world.state.machines) == ["h2-vm1", "h2-vm2"]
+
+
 def test_a_drained_hypervisor_is_emptied_and_its_machines_go_to_another_one() -> None:
     cluster = cluster_of(pooled(("h2", "h3"), count=1), app=network(1, count=2, **INSIDE))
     assert titles(cluster.world.reach(HostGoal("h2", "draining")).steps)[-1] == "empty host h2"
@@ -329,14 +312,6 @@ def test_a_machine_to_which_a_volume_is_moving_stays() -> None:
     assert "a volume that moves" in refusal(cluster.world, wishes.scale_pool("vm", 0))[COUNT]
 
 
-def in_sites(*names: str, **pool: Any) -> Json:
-    """A hypervisor in each site."""
-    document = pooled(tuple(f"h{number}" for number in range(1, len(names) + 1)), **pool)
-    for number, name in enumerate(names, 1):
-        document["hosts"][f"h{number}"]["labels"] = {"site": name}
-    return document
-
-
 def test_a_machine_is_replaced_in_the_site_that_its_nodes_keep_to() -> None:
     cluster = cluster_of(in_sites("a", "b", count=1), app=network(1, count=2, **KEEP))
     cluster.world.wish(wishes.set_inventory(in_sites("a", "b", count=1, diskGiB=9)))
@@ -373,89 +348,6 @@ def test_a_drained_hypervisor_that_is_off_holds_up_nothing() -> None:
     assert [one.shape.disk for one in roster.staying] == [9, 9] and roster.leaving and not waits(cluster)
     (standing,) = stands(cluster.world.state, WatchStep(pools=("vm",)), {})
     assert standing.waits and standing.error == "h2-vm1 can be removed only when h2 is back"
-
-
-# Scaling by itself
-
-
-def automatic(count: int = 1) -> Cluster:
-    scale = {"max": 3, "upAfter": 2, "downAfter": 60}
-    return cluster_of(pooled(count=1, scale=scale), app=network(1, count=count, most=20, **INSIDE))
-
-
-def want(cluster: Cluster, count: int) -> None:
-    cluster.world.reach(CountGoal("shop", "app", cluster.world.state.networks["shop/app"].count, count, "load"))
-
-
-def test_a_pool_grows_by_as_many_machines_as_nodes_need_and_shrinks_when_they_are_empty() -> None:
-    cluster = automatic()
-    want(cluster, 9)
-    cluster.go(2)
-    assert len(cluster.world.state.machines) == 1, "not before upAfter"
-    cluster.go(30)
-    assert len(hosts_of(cluster)) == 9
-    (grown,) = (line for line in cluster.story if line.startswith("pool"))
-    assert grown == "pool vm: 3 machines for 5 nodes without room"
-    want(cluster, 0)
-    cluster.go(55)
-    assert len(cluster.world.state.machines) == 3, "not before downAfter"
-    cluster.go(30)
-    assert not cluster.world.state.machines
-
-
-@pytest.mark.parametrize("placement", [{"labels": {"pool": "vm", "site": "a"}}, KEEP["placement"]])
-@pytest.mark.parametrize("by_call", [False, True])
-def test_a_pool_grows_where_the_nodes_may_stand(placement: Json, by_call: bool) -> None:
-    document = pooled(("h2", "h3"), count=1, scale={"max": 3})
-    document["hosts"]["h2"]["labels"], document["hosts"]["h3"]["labels"] = {"site": "a"}, {"site": "b"}
-    cluster = cluster_of(document, app=network(1, placement=placement))
-    if by_call:
-        state = cluster.world.state
-        ahead = plan(state, wishes.scale_network("shop", "app", 5).goal(state), PlanOptions(grow=True)).ahead()
-        assert ahead is not None
-        cluster.world.carry_out(ahead.steps[0])
-    else:
-        want(cluster, 5)
-    cluster.go(20)
-    assert sorted(cluster.world.state.machines) == ["h2-vm1", "h2-vm2"]
-
-
-def test_a_pool_does_not_grow_for_what_no_machine_would_mend() -> None:
-    cluster = automatic()
-    state = cluster.world.state
-    lacking = {host: Holdings(secrets={}) for host in state.holdings}
-    cluster.world.state = replace(state, holdings=lacking)
-    want(cluster, 3)
-    cluster.go(60)
-    assert len(cluster.world.state.machines) == 1
-
-
-def test_a_count_that_somebody_has_set_is_held() -> None:
-    cluster = automatic()
-    assert "0 to 3 machines" in refusal(cluster.world, wishes.scale_pool("vm", 4))[COUNT]
-    scaled(cluster, 3)
-    cluster.go(50, 10)
-    assert len(cluster.world.state.machines) == 3
-    cluster.world.state = replace(cluster.world.state, time=cluster.now + 100)
-    cluster.go(30, 10)
-    assert len(cluster.world.state.machines) == 1
-
-
-def test_a_call_that_finds_no_room_first_waits_for_the_fewest_machines() -> None:
-    state = automatic().world.state
-    made = plan(state, wishes.scale_network("shop", "app", 6).goal(state), PlanOptions(grow=True))
-    ahead = made.ahead()
-    assert ahead is not None and titles(ahead.steps) == ["scale pool vm to 2", "wait for the machines of vm"]
-    assert ahead.locks == {"pool/vm"} and any("on h3-vm2" in change.detail for change in made.changes)
-    with pytest.raises(PlanRefused, match="a host that can take it"):
-        plan(state, wishes.scale_network("shop", "app", 13).goal(state), PlanOptions(grow=True))
-
-
-def test_the_machines_for_a_new_platform_that_keeps_to_a_site_are_made_in_one() -> None:
-    state = cluster_of(in_sites("a", "b", scale={"max": 2})).world.state
-    document = platform({"app": network(1, count=6, image="registry.example/demo:1", **KEEP)})
-    made = plan(state, wishes.apply_platform(document).goal(state), PlanOptions(grow=True))
-    assert "scale pool vm to 2" in titles(made.steps)
 
 
 # Whatever happens
