@@ -114,6 +114,7 @@ class Enrolment:
         self._halt = halt
         self._stolen = stolen
         self._one = asyncio.Lock()
+        self._issued = 0  # a machine that comes and fails between two looks changes nothing else
 
     def _made_by(self, asked: Asked) -> tuple[str, float]:
         """The machine that the caller is making just now, and its deadline. Raises RpcError for any other."""
@@ -132,6 +133,7 @@ class Enrolment:
             raise RpcError("refused", f"no machine can join: this orchestrator {why}")
         async with self._one:
             name, seconds = self._made_by(asked)
+            self._issued += 1
             try:
                 if await self._store.get(ENROLLED + name) is not None:
                     await self._revoke(name)
@@ -158,7 +160,7 @@ class Enrolment:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
             try:
-                if not self._halt.why() and (now := (self._there(), self._revocations.known)) != seen:
+                if not self._halt.why() and (now := (self._there(), self._issued, self._revocations.known)) != seen:
                     await self._sweep()
                     seen = now
             except StoreError as error:

@@ -158,7 +158,12 @@ async def test_a_token_is_for_the_hypervisor_alone_and_once_and_stands_in_no_rec
     assert "ODY1-" not in json.dumps(records)
 
 
-async def test_a_machine_that_fails_is_told_and_its_token_is_void(whole: Orchestra) -> None:
+async def test_a_machine_that_fails_is_told_and_its_token_is_void(
+    whole: Orchestra, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It comes and goes between two looks."""
+    monkeypatch.setattr(pools, "LOOK_SECONDS", 1.0)
+    await asyncio.sleep(0.1)
     hypervisor = whole.members["h3"]
     hypervisor.broken = "there is no image"
     answer = await scale(whole, 1, "up")
@@ -166,6 +171,7 @@ async def test_a_machine_that_fails_is_told_and_its_token_is_void(whole: Orchest
     (alarm,) = (await whole.ask("alarm.list"))["alarms"]
     assert (alarm["subject"], alarm["severity"]) == ("pool/vm", "major")
     await until(lambda: revoked(whole, "h3-vm1"), "the token is void")
+    assert len(hypervisor.tokens) == 1, "by itself, and not by the next try"
     with pytest.raises(EnrolmentError, match="revoked"):
         await join(whole, hypervisor.tokens[0], "h3-vm1", whole.folder / "late")
     hypervisor.broken = None
