@@ -56,7 +56,7 @@ class Pair:
         self.lab = lab
         self.folder = folder
         self.orchestra = Orchestra(folder, controllers=())
-        self.orchestra.rdmp |= {"stage_wait": 20.0, "heartbeat": 0.5}
+        self.orchestra.rdmp |= {"heartbeat": 0.5}
         self.daemons: dict[str, Daemon] = {}
         self.nodes: dict[str, Mapping[str, Any]] = {}
 
@@ -85,9 +85,22 @@ class Pair:
         for daemon in self.daemons.values():
             if not daemon.runs():
                 await daemon.start()
-        await self.in_step(FIRST, SECOND)
+        await self.settled()
+
+    async def settled(self) -> str:
+        """Wait until both are in step and have their roles at every switch; returns the name of the leader.
+
+        Who leads before that may not stay: one that reaches no switch yet gives way to one that does.
+        """
+
+        async def reach() -> bool:
+            rows = (await self.status())["controllers"]
+            return [(row["inStep"], row["reach"]) for row in rows] == [(True, len(self.lab.switches))] * 2
+
+        await self.until(reach, "both are in step and reach every switch")
         leader = await self.leader()
         await self.roles(leader, self.other(leader))
+        return leader
 
     async def down(self) -> None:
         for daemon in self.daemons.values():

@@ -36,7 +36,7 @@ INVENTORY: dict[str, Any] = json.loads((ROOT / "examples/lab/inventory.json").re
 INVENTORY["names"] = {"resolver": INVENTORY["names"]["resolver"]}  # no zone, for there is no odyssey-names here
 HOSTS = tuple(INVENTORY["hosts"])
 RDMP: Mapping[str, Any] = {
-    "peer_wait": 0.5, "stage_wait": 1.0, "repeat_interval": 0.2, "reconnect_max": 0.2, "inquire_interval": 0.2,
+    "peer_wait": 0.5, "stage_wait": 20.0, "repeat_interval": 0.2, "reconnect_max": 0.2, "inquire_interval": 0.2,
 }  # fmt: skip
 LIMITS = OrchestratorLimits(
     settle_interval=0.2, lock_wait=5.0, drain_poll=0.02, leader_wait=0.3, leader_interval=0.1, leader_timeout=5.0
@@ -203,14 +203,22 @@ class Orchestra:
         self._runners: dict[str, tuple[ParticipantRunner, asyncio.Task[None]]] = {}
 
     async def start(self) -> None:
+        self._rdmp = Limits(**self.rdmp)
         config = Config(
             cluster="lab", state_dir=self.folder / "state", pki_dir=self.folder / "pki", ca_dir=self.folder / "ca",
             unix_socket=self.folder / "odysseyd.sock", tls_listen=("127.0.0.1", self.port),
             enrol_listen=self.enrol_listen,
-            limits=self.limits, rdmp=Limits(**self.rdmp), roles=self.roles, metrics_listen=self.metrics_listen,
+            limits=self.limits, rdmp=self._rdmp, roles=self.roles, metrics_listen=self.metrics_listen,
             audit=self.audit, login=self.login,
         )  # fmt: skip
         self.hub = await self._stack.enter_async_context(running(config))
+
+    def impatient(self) -> None:
+        """Until the next start, a call is answered as pending when a stage waits for a second.
+
+        Only for calls that are meant to hang: on a busy machine any stage may take that long.
+        """
+        object.__setattr__(self._rdmp, "stage_wait", 1.0)
 
     async def stop(self) -> None:
         await self._stack.aclose()

@@ -109,6 +109,7 @@ async def test_a_change_that_waits_for_long_hides_no_node_that_died(
     nodes = {one["node"]: one["host"] for one in (await shop.ask("node.list"))["nodes"]}
     client = nodes["shop-lb-1"]
     shop.members[client].gates["neighbours"] = asyncio.Event()
+    shop.impatient()
     scaled = asyncio.create_task(
         shop.serve("scaleNetwork", "s", {"platform": "shop", "Network": {"name": "app", "count": 3}})
     )

@@ -188,8 +188,7 @@ async def test_a_restart_changes_nothing(pair: Pair) -> None:
         assert await pair.daemons[name].end(signal.SIGTERM) == 0
         await pair.daemons[name].start()
         await pair.in_step(FIRST, SECOND)
-    now = await pair.leader()
-    await pair.roles(now, pair.other(now))
+    await pair.settled()
     untouched(before, pair.ages())
 
 
@@ -239,9 +238,7 @@ async def test_a_lost_journal_is_repaired_and_empties_no_switch(pair: Pair, whos
     for name in losers:
         pair.lose_state(name)
         await pair.daemons[name].start()
-    await pair.in_step(FIRST, SECOND)
-    now = await pair.leader()
-    await pair.roles(now, pair.other(now))
+    now = await pair.settled()
     untouched(before, pair.ages())
     await pair.daemons[now].end(signal.SIGKILL)
     await pair.leader(pair.other(now))

@@ -114,6 +114,7 @@ async def test_a_transaction_is_aborted_before_its_decision_and_not_after(shop: 
 async def test_a_participant_that_never_answers_is_given_up_and_told_when_it_is_back(shop: Desk) -> None:
     controller = shop.orchestra.members["controller"]
     controller.gates["admit"] = asyncio.Event()
+    shop.orchestra.impatient()
     adding = start_call(shop, "stuck")
     tx = (await open_transaction(shop))["id"]
     await asyncio.wait_for(controller.reached.wait(), 20)
@@ -148,6 +149,7 @@ async def test_who_was_given_up_stays_so_when_odysseyd_dies_in_between(
 ) -> None:
     controller = shop.orchestra.members["controller"]
     controller.gates["admit"] = asyncio.Event()
+    shop.orchestra.impatient()
     adding = start_call(shop, "stuck")
     tx = (await open_transaction(shop))["id"]
     await asyncio.wait_for(controller.reached.wait(), 20)

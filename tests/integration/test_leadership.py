@@ -23,7 +23,6 @@ FIRST, SECOND = "controller", "controller-2"
 @pytest.fixture
 async def orchestra(tmp_path: Path) -> AsyncIterator[Orchestra]:
     whole = Orchestra(tmp_path, controllers=(FIRST, SECOND))
-    whole.rdmp |= {"stage_wait": 10.0}
     await whole.start()
     await whole.join()
     await in_step(whole, FIRST, SECOND)

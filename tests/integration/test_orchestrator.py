@@ -192,6 +192,7 @@ async def test_a_member_that_leaves_after_its_vote_gets_the_decision_later(shop:
     host = (await shop.ask("node.list", platform="shop", network="lb"))["nodes"][0]["host"]
     member = shop.members[host]
     gate = member.gates["neighbours"] = asyncio.Event()
+    shop.impatient()
     call = asyncio.create_task(shop.serve("addNode", "more", app(1)))
     await asyncio.wait_for(member.reached.wait(), 5)
     await shop.leave(host)
