@@ -35,8 +35,10 @@ async def beside(
     of_nodes: Awaitable[Mapping[str, Any]], settings: Libvirt | None, images: Mapping[str, int]
 ) -> Mapping[str, Any]:
     """The answer to `checkup`, with these findings too; `images` are those of pools, with the GiB of their disks."""
-    answer, found = await asyncio.gather(of_nodes, look(settings or Libvirt()))
-    if settings is None:
+    if settings is not None:
+        answer, found = await asyncio.gather(of_nodes, look(settings))
+    else:
+        answer = await of_nodes
         remedy = "name its bridge in the table [libvirt] of agent.toml (docs/hypervisors.md)"
         found = [Finding("fault", "libvirt", "the inventory gives it machines, and it is no hypervisor", remedy)]
     found += [_of_image(Path(image), gib) for image, gib in sorted(images.items())]

@@ -119,9 +119,13 @@ class Disks:
                 raise MachineError(f"the image {spec.image} changed while it was read; repeat when it is complete")
             require_fit(draft, spec.image, spec.disk_gib)
             try:
-                await run("qemu-img", "check", "-q", "-f", "qcow2", str(draft), timeout=self._settings.copy_timeout)
+                words = "qemu-img", "check", "-q", "-f", "qcow2", str(draft)
+                await run(*words, timeout=self._settings.copy_timeout, called="qemu-img check")
             except MachineError as error:
-                raise MachineError(f"the image {spec.image} is damaged, or cut short; copy it again") from error
+                raise MachineError(
+                    f"the image {spec.image} has not passed its check; if it is damaged, or cut short, copy it again "
+                    f"({str(error)[:LINE_LENGTH]})"
+                ) from error
             await in_thread(_settle, draft, copy)
         return copy
 

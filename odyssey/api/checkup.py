@@ -45,6 +45,7 @@ class Checkup:
         declared = self._view.documents.get("inventory", {}).get("hosts", {}).get(host, {})
         tagged = any(one.get("tagged") for one in declared.get("attachments", ()))
         pools = [roster.pool for roster in Roster.all(self._view.state()) if host in roster.hypervisors]
+        pools.sort(key=lambda one: -one.shape.disk)  # an image that pools share has to fit the smallest disk
         images = {"images": {one.shape.image: one.shape.disk for one in pools}} if declared.get("machines") else {}
         return await self._questions.told(host, "checkup", {"tagged": tagged, **images})
 

@@ -211,7 +211,7 @@ async def test_what_cannot_work_is_refused_and_a_stranger_is_left_alone(site: Hy
     assert "there is no image /none" in why(await site.make("t2", image="/none"))
     assert "too few for a disk of 1000000 GiB" in why(await site.make("t3", diskGiB=1_000_000))
     (short := site.folder / "short.qcow2").write_bytes(site.image.read_bytes()[: -(64 << 10)])
-    assert "is damaged, or cut short" in why(await site.make("t6", image=str(short)))
+    assert "cut short, copy it again (qemu-img check: " in why(await site.make("t6", image=str(short)))
     told = await site.hub.call("h1", "checkup", {"images": {"/none": 1, str(site.image): 1}}, PATIENCE)
     assert [one["result"] for one in told["findings"] if one["check"] == "host image"] == ["fault", "ok"]
     (file := site.folder / "foreign.xml").write_text(FOREIGN.format(WHO.domain))
