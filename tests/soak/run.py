@@ -33,6 +33,8 @@ from tests.unit.controller import samples
 
 REAL = ("sw1", "sw2")
 CHEAP = 8
+EXTRA_ROUNDS = 10
+"""That are added at most for reconnects which a busy machine has not reached in time."""
 BUSY_SECONDS = 20.0
 QUIET_SECONDS = 20.0
 """How long the controller may take to let go of everything: a switch that fell silent is found out in 8 s."""
@@ -219,7 +221,9 @@ async def soak_for(
         while (passed := asyncio.get_running_loop().time() - began) < seconds:
             await soak.busy(min(busy, seconds - passed))
             await soak.quiet(asyncio.get_running_loop().time() - began)
-        while soak.result.reconnects < reconnects and not soak.result.faults:
+        for _ in range(EXTRA_ROUNDS):
+            if soak.result.reconnects >= reconnects:
+                break
             await soak.busy(busy)
             await soak.quiet(asyncio.get_running_loop().time() - began)
         await soak.all_there()
