@@ -23,12 +23,15 @@ from odyssey.security.tokens import JoinTokens
 from odyssey.state.store import Set, Store, StoreError
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
+from rdmp.records import TxRecord
 from rdmp.rpc import RpcError
 from rdmp.texts import similar
 
 _log = logging.getLogger(__name__)
 ENROLLED = "enrolled/"
 """Of one document for each machine that may have a token or a certificate."""
+ANEW = "a new machine gets this name"
+"""Why all is revoked that there was for a name: a restored store does not know whether there was anything."""
 LOOK_SECONDS = 1.0
 """How long the certificate of a machine outlives it at most."""
 
@@ -114,15 +117,15 @@ class Enrolment:
         self._halt = halt
         self._stolen = stolen
         self._one = asyncio.Lock()
-        self._issued = 0  # a machine that comes and fails between two looks changes nothing else
+        self._issued: dict[str, str] = {}  # by machine, the transaction that has its token
 
-    def _made_by(self, asked: Asked) -> tuple[str, float]:
-        """The machine that the caller is making just now, and its deadline. Raises RpcError for any other."""
+    def _made_by(self, asked: Asked) -> tuple[str, TxRecord]:
+        """The machine that the caller is making just now, and in what. Raises RpcError for any other."""
         name, peer = asked.params["machine"], asked.peer
         for record in self._view.unfinished() if name not in self._view.state().machines else ():
             document = record.changes.get(machine_document(name)) or {}
             if record.state == "preparing" and peer.subject == f"agent/{document.get('within')}":
-                return name, record.deadline
+                return name, record
         raise RpcError("forbidden", f"{peer.subject} is not making a machine {name}")
 
     @answers("machine.token", "itself", effect="changes")
@@ -132,13 +135,12 @@ class Enrolment:
             why = "holds no CA ([odysseyd] ca_dir)" if self._tokens is None else "replaces a stolen CA just now"
             raise RpcError("refused", f"no machine can join: this orchestrator {why}")
         async with self._one:
-            name, seconds = self._made_by(asked)
-            self._issued += 1
+            name, record = self._made_by(asked)
             try:
-                if await self._store.get(ENROLLED + name) is not None:
-                    await self._revoke(name)
+                await self._revoke(name, ANEW)
+                self._issued[name] = record.id
                 await self._store.commit(Set(ENROLLED + name, {}))
-                token = await self._tokens.create("agent", name, seconds, asked.peer.subject)
+                token = await self._tokens.create("agent", name, record.deadline, asked.peer.subject)
             except StoreError as error:
                 raise RpcError("store_failed", str(error)) from error
         return {"token": token.text}
@@ -160,15 +162,20 @@ class Enrolment:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
             try:
-                if not self._halt.why() and (now := (self._there(), self._issued, self._revocations.known)) != seen:
+                # A machine that comes and fails between two looks shows in its token alone.
+                now = self._there(), dict(self._issued), self._revocations.known
+                if not self._halt.why() and now != seen:
                     await self._sweep()
                     seen = now
             except StoreError as error:
                 _log.warning("certificates of machines that have gone are revoked later: %s", error)
 
     def _there(self) -> frozenset[str]:
-        open_ = (record for record in self._view.unfinished() if record.state != "aborted")
-        keys = (key for record in open_ for key in record.changes if key.startswith(machine_document("")))
+        """The machines whose token or certificate is needed. A further try has no need of that of the one before."""
+        with_token = set(self._issued.values())
+        open_ = (one for one in self._view.unfinished() if one.state != "aborted")
+        needing = (one for one in open_ if one.state == "committed" or one.id in with_token)
+        keys = (key for record in needing for key in record.changes if key.startswith(machine_document("")))
         return frozenset((*self._view.state().machines, *(key.partition("/")[2] for key in keys)))
 
     async def _sweep(self) -> None:
@@ -177,10 +184,11 @@ class Enrolment:
             for name in self._view.state().machines.keys() - enrolled:  # a restored store had not known of it
                 await self._store.commit(Set(ENROLLED + name, {}))
             for name in sorted(enrolled - self._there()):
-                await self._revoke(name)
+                await self._revoke(name, "its machine has gone")
 
-    async def _revoke(self, name: str) -> None:
-        steps = self._revocations.revoking(f"agent/{name}", (), self._hub.identity.subject, "its machine has gone")
+    async def _revoke(self, name: str, reason: str) -> None:
+        steps = self._revocations.revoking(f"agent/{name}", (), self._hub.identity.subject, reason)
         await self._store.commit(Set(ENROLLED + name, None), steps)
+        self._issued.pop(name, None)
         await self._revocations.load()
         self._hub.review()

@@ -15,10 +15,12 @@ import pytest
 
 from odyssey.api import pools
 from odyssey.orchestrator import witnesses
+from rdmp.client import Client
 from rdmp.endpoints import Endpoint
 from rdmp.enrolment import EnrolmentError, enrol
 from rdmp.participant import Effect, Refused, Transaction
 from rdmp.rpc import RpcError
+from rdmp.tls import TlsFiles
 from tests.integration.orchestra import INVENTORY, Json, Orchestra, Recorder
 from tests.ports import free_port
 from tests.unit.planning.worlds import network, platform
@@ -119,7 +121,9 @@ async def hosts(whole: Orchestra) -> list[str]:
 
 
 async def revoked(whole: Orchestra, name: str) -> bool:
-    return any(one["subject"] == f"agent/{name}" for one in (await whole.ask("revocation.list"))["revocations"])
+    """Whether nothing is good for a name any more: to make a machine revokes only what was there before."""
+    found = (await whole.ask("revocation.list"))["revocations"]
+    return any(one["subject"] == f"agent/{name}" and one["reason"] != pools.ANEW for one in found)
 
 
 async def test_machines_join_carry_nodes_and_go_with_their_certificates(whole: Orchestra) -> None:
@@ -176,6 +180,33 @@ async def test_a_machine_that_fails_is_told_and_its_token_is_void(
         await join(whole, hypervisor.tokens[0], "h3-vm1", whole.folder / "late")
     hypervisor.broken = None
     assert (await scale(whole, 1, "again"))["state"] == "done", "who says it again waits for no pause"
+
+
+async def test_a_token_is_void_though_the_next_try_has_begun(whole: Orchestra, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pools, "LOOK_SECONDS", 1.0)
+    await asyncio.sleep(0.1)
+    hypervisor, never = whole.members["h3"], asyncio.Event()
+    hypervisor.broken = "there is no image"
+    first = asyncio.create_task(scale(whole, 1, "up"))
+    await until(lambda: hypervisor.tokens)
+    monkeypatch.setattr(hypervisor, "prepare", lambda _: never.wait())
+    await asyncio.sleep(0.1)
+    second = asyncio.create_task(scale(whole, 1, "again"))
+    await until(lambda: revoked(whole, "h3-vm1"), "the token is void", 20)
+    for call in (first, second):
+        call.cancel()
+    await asyncio.wait([first, second])
+
+
+async def test_a_certificate_of_which_the_store_knows_nothing_is_not_good_for_a_new_machine(whole: Orchestra) -> None:
+    """As after a restore, that of a machine which was booting."""
+    token = (await whole.ask("token.create", role="agent", name="h3-vm1"))["token"]
+    await join(whole, token, "h3-vm1", old := whole.folder / "old")
+    assert (await scale(whole, 1, "up"))["state"] == "done"
+    files = TlsFiles(old / "cert.pem", old / "key.pem", old / "ca.pem")
+    with pytest.raises(RpcError, match="revoked"):
+        async with Client() as client:
+            await client.connect(Endpoint("tls", "127.0.0.1", whole.port), files)
 
 
 async def test_a_restart_of_odysseyd_in_the_middle_of_a_boot_leaves_one_machine(whole: Orchestra) -> None:
