@@ -151,6 +151,20 @@ def _shrink(outlook: Outlook, roster: Roster, found: _Found) -> None:
         names = ", ".join(one.name for one in roster.staying if one.name in roster.volumes)
         found.waits[roster.subject] = f"{reason}, and volumes lie on {names} (odysseyctl volume ls)"
     _remove(outlook, roster, found)
+    if (why := _no_room(outlook, roster, found.waits)) is not None:
+        found.waits.setdefault(roster.subject, why)
+
+
+def _no_room(outlook: Outlook, roster: Roster, waits: Mapping[str, str]) -> str | None:
+    """Why a replacement has come to a stop: the nodes of the old machine do not fit, and no further one comes."""
+    count = roster.wanted.count
+    if roster.booting or (roster.automatic(outlook.now) and roster.pool.clamp(count + 1) > count):
+        return None
+    for machine in filter(roster.outdated, roster.leaving):
+        if keys := [one.key for one in roster.networks(machine) if waits.get(one.key, "").startswith(NO_ROOM)]:
+            way = f"odysseyctl network explain {keys[0]}; more or larger machines help"
+            return f"{machine.name} is not replaced while nodes of {keys[0]} find no room ({way})"
+    return None
 
 
 def _remove(outlook: Outlook, roster: Roster, found: _Found) -> None:

@@ -64,7 +64,8 @@ def _hypervisor_faults(inventory: Inventory, snapshot: Snapshot) -> Iterator[Fau
     for name, host in inventory.hosts.items():
         held = sorted(one.name for one in machines.values() if one.within == name)
         if held and snapshot.inventory and host.machines < min(len(held), snapshot.inventory.hosts[name].machines):
-            expected = f"at least {len(held)}, for {named(held)}; first: odysseyctl host drain {name}, or pool scale"
+            way = f"odysseyctl host drain {name} takes them away if another hypervisor has room (docs/machines.md)"
+            expected = f"at least {len(held)}, for {named(held)}; {way}"
             yield fault(f"$.hosts.{name}.machines", host.machines, expected)
 
 

@@ -102,6 +102,9 @@ class Roster:
         """Why another machine should take the place of this one; None if it is as wanted."""
         if machine.shape != self.pool.shape:
             return f"pool {self.pool.name} has another image or size by now"
+        assert self.state.inventory is not None
+        if not self.state.inventory.hosts[machine.within].matches(self.pool.on):
+            return f"host {machine.within} lacks the labels that pool {self.pool.name} asks for"
         use = self.state.use(machine.within)
         return f"host {machine.within} is {use.text}" if use.use == DRAINING else None
 

@@ -69,6 +69,8 @@ class PoolGoal(Goal):
         if self.count < len(kept):
             way = "first: odysseyctl volume move, or volume rm"
             yield fault(path, self.count, f"at least {len(kept)}: volumes lie on {listed(kept)}; {way}")
+        if self.count < roster.wanted.count:  # fewer need no more room, though a drain may have left none
+            return
         back = [one for one in roster.leaving if roster.may_stay(one)]
         have, hypervisors = len(roster.staying) + len(roster.booting) + len(back), Hypervisors(roster.state)
         for number in range(have, self.count):

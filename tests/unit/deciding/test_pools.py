@@ -47,7 +47,7 @@ from tests.unit.deciding.pools import (
 )
 from tests.unit.planning import wishes
 from tests.unit.planning.test_settling import members, settled
-from tests.unit.planning.worlds import World, inventory, network, opening, platform, refusal, snapshot, titles
+from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, refusal, snapshot, titles
 
 
 def test_to_the_fabric_a_node_in_a_machine_stands_on_the_hypervisor() -> None:
@@ -222,6 +222,32 @@ def test_a_hypervisor_is_not_given_fewer_places_than_it_holds_machines() -> None
     cluster.go(60)
     cluster.world.wish(wishes.set_inventory(document))
     assert sorted(cluster.world.state.machines) == ["h2-vm1", "h2-vm2"]
+
+
+def test_the_pool_of_a_drained_hypervisor_may_shrink_though_there_is_no_other() -> None:
+    cluster = cluster_of(pooled(count=2))
+    cluster.world.reach(HostGoal("h3", "draining"))
+    scaled(cluster, 1)
+    assert Roster.all(cluster.world.state)[0].wanted.count == 1
+
+
+def test_a_machine_leaves_a_hypervisor_that_its_pool_may_not_use_any_more() -> None:
+    def of_tenants(third: str) -> Json:
+        document = pooled(("h2", "h3"), count=2, placement={"labels": {"tenant": "a"}})
+        document["hosts"]["h2"]["labels"], document["hosts"]["h3"]["labels"] = {"tenant": "a"}, {"tenant": third}
+        return document
+
+    cluster = cluster_of(of_tenants("a"), app=network(1, count=2, **INSIDE))
+    cluster.world.wish(wishes.set_inventory(of_tenants("b")))
+    cluster.go(60)
+    assert hosts_of(cluster) == sorted(cluster.world.state.machines) == ["h2-vm1", "h2-vm2"]
+
+
+def test_a_replacement_whose_nodes_find_no_room_is_told() -> None:
+    cluster = cluster_of(pooled(count=1), app=network(1, count=4, **INSIDE))
+    cluster.world.wish(wishes.set_inventory(pooled(count=1, cpus=1)))
+    cluster.go(60)
+    assert "h3-vm1 is not replaced while nodes of shop/app find no room" in waits(cluster)
 
 
 def test_a_drained_hypervisor_is_emptied_and_its_machines_go_to_another_one() -> None:
