@@ -346,6 +346,7 @@ async def test_only_what_a_host_has_tried_speaks_against_a_revision(world: World
     changed = platform({"app": network(1, count=2, environment={"V": "2"})})
     watching = asyncio.create_task(world.apply(changed, "rolling"))
     await until(lambda: world.view.state().rollout("shop/app").active, "the rollout")
+    await until(lambda: not world.engine.locks.taken(), "the call has left the network to odysseyd")
     for refuses in (False, True):
         world.runner.refuses = refuses
         world.decider.resume()
