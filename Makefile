@@ -38,7 +38,7 @@ test-properties: setup ## unit tests and simulations that try very many cases
 	$(PYTEST) 2 -m properties tests/unit tests/simulation
 
 test-integration: setup-tests ## tests of one part on real engines and switches
-	$(PYTEST) 3 tests/integration
+	$(PYTEST) 3 tests/integration $(PYTEST_FLAGS)
 
 test-e2e: setup-tests ## tests of the whole
 	$(PY) -m pytest tests/e2e

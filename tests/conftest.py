@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-pytest_plugins = ("tests.databases",)
+pytest_plugins = ("tests.databases", "tests.jitter")
 
 # A shell starts background jobs with SIGINT ignored, and children inherit that: then no test of Ctrl-C works.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
