@@ -33,8 +33,9 @@ from rdmp.session import Session
 from rdmp.tls import Identity, TlsFiles
 
 CLUSTER = "test"
+# The heartbeat is the usual one: a peer in another process or thread counts misses while the test's loop stands still.
 FAST = Limits(
-    heartbeat=0.2, reconnect_min=0.02, reconnect_max=0.2, peer_wait=0.5, repeat_interval=0.5, inquire_interval=0.2,
+    reconnect_min=0.02, reconnect_max=0.2, peer_wait=0.5, repeat_interval=0.5, inquire_interval=0.2,
     effect_retry_min=0.02, effect_retry_max=0.2, write_retry_min=0.02,
 )  # fmt: skip
 

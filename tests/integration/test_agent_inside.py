@@ -120,7 +120,7 @@ async def test_a_terminal_has_a_size_and_a_hangup(hub: Hub, host: DockerHost) ->
                 seen += await asyncio.wait_for(stream.read(), 10)
 
         stream.tell({"rows": 33, "columns": 44})
-        await stream.write(b"sleep 0.5; stty size\n")
+        await stream.write(b"until stty size | grep 33; do sleep 0.1; done\n")
         await until_seen(b"33 44")
         await stream.write(b"sleep 987 & echo bega$((1))n; cat\n")
         await until_seen(b"bega1n")

@@ -30,7 +30,7 @@ from rdmp.frames import Decoder, encode
 from rdmp.roles import JOINING_ROLES
 from tests.unit.security.token_memory import MemoryTokenStore
 
-SMALL = EnrolLimits(handshake_timeout=0.5, idle_timeout=0.5, burst=1000, lifetime=5)
+GENEROUS = EnrolLimits(burst=1000)
 
 
 class Clock:
@@ -53,7 +53,7 @@ class Site:
         self.port = 0
         self._servers: list[EnrolServer] = []
 
-    async def start(self, limits: EnrolLimits = SMALL, tokens: JoinTokens | None = None) -> None:
+    async def start(self, limits: EnrolLimits = GENEROUS, tokens: JoinTokens | None = None) -> None:
         context = enrol_context(self.files.cert, self.files.key)
         server = EnrolServer(self.authority, tokens or self.tokens, context, limits=limits, report=self._report)
         self.port = await server.serve("127.0.0.1", 0)
@@ -311,8 +311,9 @@ async def test_the_rate_of_one_address_is_limited(tmp_path: Path) -> None:
 
 
 async def test_a_silent_peer_is_dropped_and_frees_its_place(site: Site) -> None:
+    await site.start(EnrolLimits(handshake_timeout=2.0, idle_timeout=2.0))
     silent = [
-        await asyncio.open_connection("127.0.0.1", site.port) for _ in range(SMALL.connections_per_address)
+        await asyncio.open_connection("127.0.0.1", site.port) for _ in range(GENEROUS.connections_per_address)
     ]  # no TLS hello ever comes
     for reader, writer in silent:
         assert await reader.read(1) == b""

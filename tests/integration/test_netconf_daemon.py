@@ -155,10 +155,11 @@ async def test_what_somebody_changes_by_hand_is_told_and_mended(site: Site) -> N
         '<System xmlns="http://cisco.com/ns/yang/cisco-nx-os-device"><bd-items><bd-items><BD-list>'
         "<fabEncap>vlan-120</fabEncap><name>by-hand</name></BD-list></bd-items></bd-items></System>",
     )
-    deadline = asyncio.get_running_loop().time() + 30.0
-    while "netconf.mended" not in await site.topics():
-        assert asyncio.get_running_loop().time() < deadline, site.daemon.log()
-        await asyncio.sleep(0.1)
+
+    async def mended() -> bool:
+        return "netconf.mended" in await site.topics()
+
+    await site.until(mended, "it is mended")
     assert "netconf.drift" in await site.topics()
     assert await site.left("sw1") == []
 
