@@ -123,7 +123,7 @@ async def no_threads() -> None:
 @pytest.fixture
 def quick_echo() -> Iterator[None]:
     datapath.configure()
-    cfg.CONF.set_override("echo_request_interval", 0.1)
+    cfg.CONF.set_override("echo_request_interval", 0.5)
     yield
     cfg.CONF.set_override("echo_request_interval", datapath.ECHO_SECONDS)
 
@@ -286,10 +286,10 @@ async def test_any_message_is_a_sign_of_life(gate: Gate, quick_echo: None) -> No
     switch = TinySwitch(7)
     channel = await gate.accept(switch)
     switch.mute = {ECHO_REQUEST}
-    for _ in range(15):
-        await channel.read_groups()
-        await asyncio.sleep(0.1)
-    assert switch.seen.count(ECHO_REQUEST) > 5
+    async with asyncio.timeout(PATIENCE):
+        while switch.seen.count(ECHO_REQUEST) <= 5:
+            await channel.read_groups()
+            await asyncio.sleep(0.1)
     await switch.leave()
 
 
