@@ -18,6 +18,8 @@ CHANGEOVER = 4.0
 """Seconds from the finding until everybody uses the other cable, and a lost packet was sent once more."""
 CARRIER = 2.0
 """Seconds until a carrier that is gone has been noticed at both ends, and a lost packet was sent once more."""
+REPAIR = 15.0
+"""Seconds until no switch leads to a node any more that is dead or hangs, and another one serves."""
 
 
 class Fault(ABC):
@@ -32,6 +34,8 @@ class Fault(ABC):
         self.name = name
         self.finders: frozenset[str] = frozenset()
         """The daemons that have to be there so that it is found."""
+        self.silences = name
+        """The daemon that cannot do its work meanwhile."""
 
     @property
     def kind(self) -> str:
@@ -62,8 +66,105 @@ class DaemonKilled(Fault):
         self.lab.start_daemon(self.name)
 
 
+class Frozen(Fault):
+    """A process hangs, and goes on later as if nothing had been."""
+
+    def __init__(self, lab: Lab, name: str, pid: int | None) -> None:
+        super().__init__(lab, name)
+        self._pid = pid
+
+    def strike(self) -> None:
+        self._send(signal.SIGSTOP)
+
+    def heal(self) -> None:
+        self._send(signal.SIGCONT)
+
+    def _send(self, number: signal.Signals) -> None:
+        if self._pid is not None:
+            processes.send(self._pid, number)
+
+
+class DaemonFrozen(Frozen):
+    """A daemon of ours hangs."""
+
+    back = DaemonKilled.back
+
+    def __init__(self, lab: Lab, name: str) -> None:
+        super().__init__(lab, name, lab.pid(name))
+
+
+class EngineFrozen(Frozen):
+    """The Docker engine of a host hangs."""
+
+    def __init__(self, lab: Lab, host: str) -> None:
+        super().__init__(lab, host, lab.engines[host].pid)
+        self.silences = f"agent-{host}"
+
+
+class NodeFrozen(Frozen):
+    """The program of a node hangs."""
+
+    hidden = REPAIR
+
+    def __init__(self, lab: Lab, node: str, pid: int | None) -> None:
+        super().__init__(lab, node, pid)
+        self.finders = _everybody(lab)
+
+
+class NodeKilled(NodeFrozen):
+    """The program of a node ends at once."""
+
+    def strike(self) -> None:
+        self._send(signal.SIGKILL)
+
+    def heal(self) -> None:
+        """Its agent has to."""
+
+
+class ManagementCut(Fault):
+    """A host loses its cable to the management network."""
+
+    back = DaemonKilled.back
+
+    def __init__(self, lab: Lab, host: str) -> None:
+        super().__init__(lab, host)
+        self.silences = f"agent-{host}"
+
+    def strike(self) -> None:
+        netns.set_link(topology.management(self.lab.settings, self.name).b, up=False)
+
+    def heal(self) -> None:
+        netns.set_link(topology.management(self.lab.settings, self.name).b, up=True)
+
+
+class HostOff(Fault):
+    """A host has no power."""
+
+    hidden = REPAIR
+
+    def __init__(self, lab: Lab, host: str) -> None:
+        super().__init__(lab, host)
+        self.finders = _everybody(lab)
+
+    def strike(self) -> None:
+        self.lab.poweroff(self.name)
+
+    def heal(self) -> None:
+        self.lab.infrastructure_up()
+        self.lab.start_daemon(f"agent-{self.name}")
+
+
+def _everybody(lab: Lab) -> frozenset[str]:
+    """Who is needed to replace a node: where most agents are silent, nothing is moved."""
+    return frozenset({"odysseyd", "controller", *(f"agent-{host}" for host in lab.settings.hosts)})
+
+
 class EngineKilled(Fault):
     """The Docker engine of a host ends; its containers run on (live-restore)."""
+
+    def __init__(self, lab: Lab, host: str) -> None:
+        super().__init__(lab, host)
+        self.silences = f"agent-{host}"
 
     def strike(self) -> None:
         pid = self.lab.engines[self.name].pid
@@ -96,6 +197,22 @@ class SwitchOff(Fault):
             for end in (cable.a, cable.b):
                 if end.netns == here:
                     netns.set_link(end, up=up)
+
+
+class CablePulled(Fault):
+    """A host loses one of its two cables."""
+
+    hidden = CARRIER
+
+    def __init__(self, lab: Lab, host: str, number: int) -> None:
+        super().__init__(lab, f"{host} eth{number}")
+        self._cable = host, number
+
+    def strike(self) -> None:
+        self.lab.pull_cable(*self._cable)
+
+    def heal(self) -> None:
+        self.lab.plug_cable(*self._cable)
 
 
 class CableDeaf(Fault):

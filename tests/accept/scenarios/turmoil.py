@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Scale, add, remove and apply at random while machines break at random, under steady requests.
+"""Scale, update, drain and apply at random while machines break at random, under requests on kept and new connections.
 
 No request may be lost but those that were on their way through what broke before that was found. Only one fault that
 can cost requests is there at a time, so that there is always another way.
@@ -14,16 +14,18 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from lab import Lab
 from lab.demo.load import Load
-from lab.demo.world import CtlResult, World, until
+from lab.demo.observe import WORKLOAD
+from lab.demo.world import CtlResult, World, WorldError, until
 from rdmp.rpc import RpcError
-from tests.accept.faults import CARRIER, CableDeaf, DaemonKilled, EngineKilled, Fault, SwitchOff
+from tests.accept import faults
+from tests.accept.faults import CARRIER, Fault, HostOff, SwitchOff
 from tests.accept.outages import Outage, found, unexplained
 from tests.accept.scenario import Note, Options, Report, Scenario
 from tests.e2e.cases.images import load_images
@@ -32,17 +34,19 @@ from tests.e2e.cases.platforms import Document, network, platform, ports
 SERVICE = "172.16.80.1"
 RATE = 20.0  # requests a second of each client
 CLIENTS = 2  # nodes that ask beside the border's client
+KEPT = 4  # connections of a client that keeps them
 RECOVERY = 90.0  # s until everything is as it was after a fault was mended
 AFTERMATH = 30.0  # s after a fault in which a command may still be refused for it
 SHOWN = 20  # violations of one kind that are described
+EDGE = frozenset({"edge", "edge, kept"})
 REFUSED = (3, 4, 5, 6)  # exit codes of a command that met a fault and said so
 
 
 def document(*, count: int, extra: bool) -> Document:
     """The platform: a balanced network, its clients, and another network that comes and goes."""
     serving = network(
-        80, scale={"min": 1, "max": 6, "count": count, "standby": 1}, service={"address": SERVICE},
-        exposedTo={"edge": ports(8080)}, drain={"timeout": 5},
+        80, scale={"min": 2, "max": 6, "count": count, "standby": 1}, service={"address": SERVICE},
+        exposedTo={"edge": ports(8080)}, drain={"timeout": 5}, update={"soak": 1},
     )  # fmt: skip
     asking = network(81, scale={"min": CLIENTS, "max": CLIENTS}, dependsOn={"web": ports(8080)})
     more = {"extra": network(82, dependsOn={"web": ports(8080)})} if extra else {}
@@ -63,7 +67,7 @@ class Turmoil(Scenario):
     """See the text at the top of this file."""
 
     name = "turmoil"
-    title = "scale, add, remove and apply while machines break: no request is lost"
+    title = "scale, update, drain and apply while machines break: no request is lost but by the fault itself"
 
     async def run(self, lab: Lab, options: Options, note: Note) -> Report:
         with tempfile.TemporaryDirectory(prefix="accept-") as folder:
@@ -82,6 +86,8 @@ class _Run:
         self._costly: list[_Costly] = []
         self._away: dict[str, list[tuple[float, float]]] = {}  # when each daemon was not there, or blind still
         self._open: set[str] = set()
+        self._victims = lab.settings.hosts[1:]  # the first one has the clients, which have to stay
+        self._hosts = asyncio.Lock()  # to power a host on mends the others too
         self._last_healed = 0.0
         self._begun = time.time()
         self._ended: Counter[str] = Counter()
@@ -90,7 +96,10 @@ class _Run:
 
     async def go(self) -> Report:
         await self._world.settled()
+        await self._use("cordon")
         await self._apply(count=2, extra=False)
+        await self._use("uncordon")
+        await self._world.ctl("rollout", "restart", f"{self._world.platform}/web")
         begun = self._begun = time.time()
         until_then = asyncio.get_running_loop().time() + 60 * self._options.minutes
         async with AsyncExitStack() as stack:
@@ -122,14 +131,19 @@ class _Run:
         url = f"http://{SERVICE}:8080/"
         asking = {one.name: one.namespace for one in await self._world.stations() if one.network == "client"}
         places = {"edge": self._lab.netns("edge"), **asking}
-        return {name: Load(place, [url], rate=RATE) for name, place in places.items()}
+        new = {name: Load(place, [url], rate=RATE) for name, place in places.items()}
+        return new | {f"{name}, kept": Load(place, [url], rate=RATE, keep=KEPT) for name, place in places.items()}
+
+    async def _use(self, verb: str) -> None:
+        for host in self._victims:
+            await self._world.ctl("host", verb, host)
 
     # What operators do
 
     async def _operate(self, end: float) -> None:
         while asyncio.get_running_loop().time() < end:
             await asyncio.sleep(self._chance.uniform(0.5, 4.0))
-            what = self._chance.choice(("scale", "add", "rm", "apply"))
+            what = self._chance.choice(("scale", "add", "rm", "apply") * 3 + ("restart", "drain"))
             begun = time.time()
             result = await self._command(what)
             self._note(f"{begun - self._begun:.1f} to {time.time() - self._begun:.1f} s: {' '.join(result.arguments)}"
@@ -144,14 +158,22 @@ class _Run:
     async def _command(self, what: str) -> CtlResult:
         web = f"{self._world.platform}/web"
         if what == "apply":
-            count, extra = self._chance.randint(1, 6), self._chance.random() < 0.5
+            count, extra = self._chance.randint(2, 6), self._chance.random() < 0.5
             return await self._apply(count=count, extra=extra, check=False)
         commands = {
-            "scale": ["network", "scale", web, str(self._chance.randint(1, 6))],
+            "scale": ["network", "scale", web, str(self._chance.randint(2, 6))],
             "add": ["node", "add", web],
             "rm": ["node", "rm", web, "--count", "1"],
+            "restart": ["rollout", "restart", web],
+            "drain": ["host", "drain", host := self._chance.choice(self._victims)],
         }
-        return await self._world.ctl(*commands[what], check=False)
+        result = await self._world.ctl(*commands[what], check=False)
+        if what == "drain":
+            await until(lambda: self._succeeds("host", "uncordon", host), RECOVERY, lambda: f"{host} stays drained")
+        return result
+
+    async def _succeeds(self, *arguments: str) -> bool:
+        return (await self._world.ctl(*arguments, check=False)).code == 0
 
     async def _apply(self, *, count: int, extra: bool, check: bool = True) -> CtlResult:
         file = self._folder / "platform.json"
@@ -160,39 +182,58 @@ class _Run:
 
     # What breaks
 
-    def _draw(self, costly: bool) -> Fault:
+    async def _draw(self, costly: bool) -> Fault:
         lab, chance = self._lab, self._chance
-        hosts, switches = lab.settings.hosts, lab.settings.switches
-        host = chance.choice(hosts)
-        if costly:
-            if chance.random() < 0.4:
-                return SwitchOff(lab, chance.choice(switches))
-            return CableDeaf(lab, host, chance.randrange(len(switches)), from_host=chance.random() < 0.5)
-        if chance.random() < 0.25:
-            return EngineKilled(lab, host)
-        return DaemonKilled(lab, chance.choice(("odysseyd", "controller", f"agent-{host}")))
+        host, cable = chance.choice(lab.settings.hosts), chance.randrange(len(lab.settings.switches))
+        daemon = chance.choice(("odysseyd", "controller", f"agent-{host}"))
+        if not costly:
+            return chance.choice((
+                faults.DaemonKilled(lab, daemon), faults.DaemonKilled(lab, daemon), faults.DaemonFrozen(lab, daemon),
+                faults.EngineKilled(lab, host), faults.EngineFrozen(lab, host), faults.ManagementCut(lab, host),
+            ))  # fmt: skip
+        if chance.random() < 0.25 and (node := await self._node()) is not None:
+            return chance.choice((faults.NodeFrozen, faults.NodeKilled))(lab, *node)
+        return chance.choice((
+            SwitchOff(lab, lab.settings.switches[cable]), HostOff(lab, chance.choice(self._victims)),
+            faults.CablePulled(lab, host, cable), faults.CableDeaf(lab, host, cable, from_host=chance.random() < 0.5),
+        ))  # fmt: skip
+
+    async def _node(self) -> tuple[str, int] | None:
+        """The name and the program of a node behind the service address; None while an engine does not tell."""
+        async with self._hosts:
+            with suppress(OSError, TimeoutError, WorldError):
+                found = [one for one in await self._world.containers(inspect=True) if one.role == WORKLOAD and one.pid]
+                serving = [one for one in found if one.node.startswith(f"{self._world.platform}-web-")]
+                return next(((one.node, one.pid) for one in self._chance.sample(serving, len(serving))), None)
+        return None
 
     async def _break(self, end: float, *, costly: bool) -> None:
         while asyncio.get_running_loop().time() < end:
             await asyncio.sleep(self._chance.uniform(2.0, 10.0))
-            fault = self._draw(costly)
-            self._struck[fault.kind] += 1
-            self._open.add(str(fault))
-            struck = time.time()
-            await asyncio.to_thread(fault.strike)
-            await asyncio.sleep(self._chance.uniform(1.0, 10.0) + (fault.hidden if costly else 0.0))
-            mended = time.time()
-            self._note(f"{struck - self._begun:.1f} to {mended - self._begun:.1f} s: {fault}")
-            await asyncio.to_thread(fault.heal)
-            if isinstance(fault, SwitchOff):
-                await self._filled(fault)
-            self._open.discard(str(fault))
-            self._last_healed = time.time()
+            fault = await self._draw(costly)
+            alone = isinstance(fault, HostOff) or (not costly and fault.silences.startswith("agent-"))
+            async with self._hosts if alone else nullcontext():
+                await self._suffer(fault)
             if costly:
-                self._costly.append(_Costly(fault, struck, mended, time.time() + CARRIER))
                 await self._recovered(f"after {fault}")
-            else:
-                self._away.setdefault(fault.name, []).append((struck, time.time() + fault.back))
+
+    async def _suffer(self, fault: Fault) -> None:
+        self._struck[fault.kind] += 1
+        self._open.add(str(fault))
+        struck = time.time()
+        await asyncio.to_thread(fault.strike)
+        await asyncio.sleep(self._chance.uniform(1.0, 10.0) + fault.hidden)
+        mended = time.time()
+        self._note(f"{struck - self._begun:.1f} to {mended - self._begun:.1f} s: {fault}")
+        await asyncio.to_thread(fault.heal)
+        if isinstance(fault, SwitchOff):
+            await self._filled(fault)
+        self._open.discard(str(fault))
+        self._last_healed = time.time()
+        if fault.hidden:
+            self._costly.append(_Costly(fault, struck, mended, time.time() + CARRIER))
+        else:
+            self._away.setdefault(fault.silences, []).append((struck, time.time() + fault.back))
 
     def _outages(self) -> Iterator[Outage]:
         """What explains lost requests: faults until they could be found, and switches that come back empty.
@@ -207,7 +248,7 @@ class _Run:
                 if any(begin < one.works and back > one.struck for begin, back in agents):
                     yield Outage(f"{one.fault} is empty", one.mended, one.works)
                 if one.fault.name == self._lab.settings.switches[0]:
-                    yield Outage(f"{one.fault}, the border's only way", one.struck, one.works, frozenset({"edge"}))
+                    yield Outage(f"{one.fault}, the border's only way", one.struck, one.works, EDGE)
 
     async def _filled(self, fault: SwitchOff) -> None:
         """Wait until the controller has filled a switch that came back empty."""
