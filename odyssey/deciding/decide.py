@@ -55,7 +55,8 @@ class Decision:
     """A goal, and why it is pursued, for people. Of two decisions with the same `subject` only one is in work.
 
     `successors` are specifications of nodes, by host, that have to be able to start there before anything is done.
-    `ill` are nodes that go because they do not serve: that speaks against their revision.
+    `ill` are nodes that go because they do not serve: that speaks against their revision. `parts` are the decisions
+    that it carries out together.
     """
 
     goal: Goal
@@ -63,6 +64,12 @@ class Decision:
     subject: str
     successors: Mapping[str, list[Mapping[str, Any]]] = field(default_factory=dict)
     ill: tuple[str, ...] = ()
+    parts: tuple[Decision, ...] = ()
+
+    @property
+    def subjects(self) -> set[str]:
+        """All that is in work with it."""
+        return {self.subject, *(part.subject for part in self.parts)}
 
 
 @dataclass(frozen=True)
@@ -171,12 +178,12 @@ def _lost(outlook: Outlook) -> Iterator[Decision]:
     state = outlook.state
     for host, reason in outlook.lost.items():
         keys = sorted({node.key for node in state.nodes.values() if node.host == host and not state.drained(node)})
-        free = [key for key in keys if not _concerned(state, key) & state.reserved]
+        free = [key for key in keys if not concerned(state, key) & state.reserved]
         if free:
             yield Decision(FenceGoal(host, tuple(free), reason), reason, f"fence {host}")
 
 
-def _concerned(state: Snapshot, key: str) -> set[str]:
+def concerned(state: Snapshot, key: str) -> set[str]:
     """What changes with the nodes of a network."""
     return {network_document(one) for one in (key, *state.dependents(key))}
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from odyssey.deciding.decide import Decision, decide
 from odyssey.deciding.hosts import frozen
+from odyssey.deciding.joining import joined
 from odyssey.deciding.needs import missing
 from odyssey.deciding.outlook import Left, NodeSeen, Outlook, Tries
 from odyssey.deciding.pools import Need, tend
@@ -57,6 +58,8 @@ FETCH_SECONDS = 600.0
 """How long a host may take to get the images of nodes."""
 WORKS = 64
 """Decisions that are carried out at a time."""
+SINGLY = 30.0
+"""Seconds for which nothing shares a transaction after one that was shared has failed: so it is found who fails."""
 FORGIVEN = 600.0
 """Seconds after which a failure does not count any more."""
 
@@ -87,7 +90,7 @@ class Decider:
         self._condemned: set[str] = set()
         self._outlook: Outlook | None = None
         self._rests: dict[str, float] = {}
-        self._took = 0.0
+        self._took = self._singly = 0.0
         self._began = time.time()
         self._held: dict[str, float] = {}
         self._left: Mapping[str, Left] = {}
@@ -147,11 +150,13 @@ class Decider:
             self._engine.give_up(key, reason)
         now = asyncio.get_running_loop().time()
         self._rests = {subject: until for subject, until in self._rests.items() if until > now}
-        for decision in found.goals:
-            if len(self._works) >= WORKS:
+        due = [one for one in found.goals if one.subject not in self._works and one.subject not in self._rests]
+        for decision in joined(outlook, due) if now >= self._singly else due:
+            if len(set(self._works.values())) >= WORKS:
                 break  # the next look begins the others
-            if decision.subject not in self._works and decision.subject not in self._rests:
-                self._works[decision.subject] = asyncio.create_task(self._pursue(decision), name=decision.subject)
+            if not decision.subjects & self._works.keys():
+                work = asyncio.create_task(self._pursue(decision), name=decision.subject)
+                self._works |= dict.fromkeys(decision.subjects, work)
 
     def _excuse(self) -> None:
         """Nothing could be done until now, which counts against the deadline of no rollout."""
@@ -293,7 +298,8 @@ class Decider:
             _log.exception("%s failed inside", decision.subject)
             self._rest(decision)
         finally:
-            del self._works[decision.subject]
+            for subject in decision.subjects:
+                del self._works[subject]
             self._news.set()
 
     async def _unfit(self, decision: Decision) -> str | None:
@@ -327,7 +333,9 @@ class Decider:
 
         Only what a host has tried speaks against a revision: not that somebody did not answer, or was started anew.
         """
-        if not isinstance(goal := decision.goal, StartGoal | TaskGoal):
+        if decision.parts:
+            self._singly = asyncio.get_running_loop().time() + SINGLY
+        elif not isinstance(goal := decision.goal, StartGoal | TaskGoal):
             self._rest(decision)
         elif (needed := away or self._missing(decision)) is not None:
             self._refused[_revision(goal)] = Tries(1, time.time(), f"{needed} is away, which it needs")
@@ -338,7 +346,7 @@ class Decider:
 
     def _rest(self, decision: Decision) -> None:
         """Try something again after a while only: what kept it from being done may last, and each try is stored."""
-        self._rests[decision.subject] = asyncio.get_running_loop().time() + self._interval
+        self._rests |= dict.fromkeys(decision.subjects, asyncio.get_running_loop().time() + self._interval)
 
     def _removed(self, nodes: Iterable[NodeState], reason: str) -> None:
         """Remember which revision did not serve, and that nobody waits for connections of its nodes."""

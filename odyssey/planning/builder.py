@@ -59,7 +59,7 @@ class Builder:
 
     `left_out` tells for each network why the other hosts did not get its newest node, `notes` what people should know.
     `holds` are stored with the counts, and `afterwards` is what is left to odysseyd.
-    `reason` is told with each event of a node where nobody asked for the plan.
+    `reason` is told with each event of a node where nobody asked for the plan; or its network's of `reasons`.
     """
 
     def __init__(self, snapshot: Snapshot, options: PlanOptions) -> None:
@@ -71,6 +71,7 @@ class Builder:
         self.left_out: dict[str, Mapping[str, str]] = {}
         self.notes = [f"{name} is left out, because it refused: {why}" for name, why in snapshot.avoid.items()]
         self.reason = ""
+        self.reasons: dict[str, str] = {}
         self._before = snapshot
         self._steps: list[Step] = []
         self._fetches: dict[Fetch, None] = {}
@@ -131,7 +132,8 @@ class Builder:
             "node": node.name, "host": node.host, "address": str(node.address), "network": node.network,
             "platform": node.platform,
         }  # fmt: skip
-        return {**data, "reason": self.reason} if self.reason else data
+        reason = self.reasons.get(node.key, self.reason)
+        return {**data, "reason": reason} if reason else data
 
     def untouched(self, key: str) -> bool:
         """Whether the steps so far leave the nodes and the rollout of a network as they are."""

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from odyssey.config import OrchestratorLimits
+from odyssey.deciding import joining
 from odyssey.model.holdings import Holdings, Needs, Volume
 from odyssey.model.naming import CONTROLLER
 from odyssey.orchestrator.calls import PREFIX, CallBook
@@ -353,6 +354,28 @@ async def test_only_what_a_host_has_tried_speaks_against_a_revision(world: World
         await world.decide()
         assert bool((await world.decider.look()).tries) is refuses
     watching.cancel()
+
+
+async def test_starts_that_failed_together_speak_against_nobody_and_are_tried_one_by_one(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(joining, "LARGE", 0)
+    await world.apply(platform({f"n{number}": network(number, count=3) for number in range(1, 9)}))
+    world.participants.hosts.remove("h3")
+    await world.call("loseHost", "lose", {"Host": {"name": "h3"}})
+    titles: list[str] = []
+
+    def fate(title: str) -> str:
+        titles.append(title)
+        return "aborted" if "shop-n1-" in title else "done"
+
+    world.runner.fate, world.runner.refuses = fate, True
+    await world.decide()
+    assert [title.count("shop-") for title in titles] == [2] * joining.APART
+    assert not (await world.decider.look()).tries
+    await world.decide()
+    assert [title.count("shop-") for title in titles[joining.APART :]] == [1, 1]
+    assert set((await world.decider.look()).tries) == {"shop/n1/1"}
 
 
 async def test_a_host_that_is_given_up_is_waited_for_by_nobody(world: World) -> None:

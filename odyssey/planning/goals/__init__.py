@@ -8,7 +8,16 @@ from odyssey.planning.goals.homes import HomeGoal
 from odyssey.planning.goals.hosts import FenceGoal, HostGoal, LoseHostGoal, ReleaseGoal
 from odyssey.planning.goals.inventory import InventoryGoal
 from odyssey.planning.goals.maintenance import MaintenanceGoal
-from odyssey.planning.goals.moves import AdmitGoal, CloseGoal, RetireGoal, StartGoal, TaskGoal, TellGoal, WithdrawGoal
+from odyssey.planning.goals.moves import (
+    AdmitGoal,
+    CloseGoal,
+    JointGoal,
+    RetireGoal,
+    StartGoal,
+    TaskGoal,
+    TellGoal,
+    WithdrawGoal,
+)
 from odyssey.planning.goals.nodes import AutoGoal, CountGoal, EnsureAbsent, EnsureNodes, ScaleGoal, WeighGoal
 from odyssey.planning.goals.places import DropGoal, PlaceGoal, RestoreGoal, VacateGoal
 from odyssey.planning.goals.platform import ApplyGoal, RemovePlatformGoal
@@ -32,6 +41,7 @@ __all__ = [
     "HomeGoal",
     "HostGoal",
     "InventoryGoal",
+    "JointGoal",
     "LeaveGoal",
     "LoseHostGoal",
     "MaintenanceGoal",

@@ -7,15 +7,18 @@ another one is withdrawn for it, and retired once nobody uses it any more.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from odyssey.model.naming import network_document, network_key, node_ordinal, platform_document
 from odyssey.model.platform import Network
+from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NodeState
 from odyssey.planning.builder import Builder, titled
+from odyssey.planning.goals.goal import Goal
 from odyssey.planning.goals.nodes import NetworkGoal
-from odyssey.planning.nodes import close, drain, retire, start, turn
+from odyssey.planning.nodes import Wanted, close, drain, retire, start, turn
 from odyssey.planning.operations import ADD, Draft
 from odyssey.planning.placement import Allocator
 from odyssey.planning.tasks import run_tasks
@@ -58,14 +61,21 @@ class StartGoal(MoveGoal):
     revision: int
 
     def plan(self, builder: Builder) -> Iterable[str]:
-        network = self.made(builder, self.revision)
-        new = [name for name in self.nodes if name not in builder.now.nodes]
-        ordinals = (node_ordinal(self.platform, self.network, name) for name in new)
-        if wanted := [(network, ordinal) for ordinal in ordinals if ordinal is not None]:
-            start(builder, Allocator(builder.now), wanted, STANDBY)
+        return _start(builder, [self])
+
+
+def _start(builder: Builder, goals: Sequence[StartGoal]) -> set[str]:
+    wanted, locks = list[Wanted](), set[str]()
+    for goal in goals:
+        network = goal.made(builder, goal.revision)
+        new = (node_ordinal(goal.platform, goal.network, name) for name in goal.nodes if name not in builder.now.nodes)
+        wanted += [(network, ordinal) for ordinal in new if ordinal is not None]
         # Whoever changes the platform just now does not know of this node, and may remove its network.
-        both = {platform_document(self.platform), network_document(network.key)}
-        return both if both <= builder.now.reserved else ()
+        if (both := {platform_document(goal.platform), network_document(network.key)}) <= builder.now.reserved:
+            locks |= both
+    if wanted:
+        start(builder, Allocator(builder.now), wanted, STANDBY)
+    return locks
 
 
 @dataclass(frozen=True)
@@ -88,9 +98,30 @@ class AdmitGoal(MoveGoal):
     kind = "admit"
 
     def plan(self, builder: Builder) -> Iterable[str]:
-        if nodes := self.standing(builder, STANDBY):
-            turn(builder, nodes, ADMITTED)
-        return self.users(builder)
+        return _admit(builder, [self])
+
+
+def _admit(builder: Builder, goals: Sequence[AdmitGoal]) -> set[str]:
+    if nodes := [node for goal in goals for node in goal.standing(builder, STANDBY)]:
+        turn(builder, nodes, ADMITTED)
+    return {document for goal in goals for document in goal.users(builder)}
+
+
+@dataclass(frozen=True)
+class JointGoal(Goal):
+    """Starts, or admissions, of several networks in one transaction; `parts` are the documents of those goals."""
+
+    kind = "joint"
+    parts: tuple[Mapping[str, Any], ...]
+
+    def asks_hosts(self, snapshot: Snapshot) -> bool:
+        return any(Goal.from_json(part).places for part in self.parts)
+
+    def plan(self, builder: Builder) -> Iterable[str]:
+        goals = [goal for goal in map(Goal.from_json, self.parts) if isinstance(goal, MoveGoal)]
+        builder.reasons = {network_key(goal.platform, goal.network): goal.reason for goal in goals}
+        starts = _start(builder, [goal for goal in goals if isinstance(goal, StartGoal)])
+        return starts | _admit(builder, [goal for goal in goals if isinstance(goal, AdmitGoal)])
 
 
 @dataclass(frozen=True)
