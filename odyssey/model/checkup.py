@@ -10,10 +10,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from odyssey.model.alarm import Alarm, Severity
-from odyssey.model.naming import CONTROLLER, NAMES, NETCONF, is_controller, maintenance_document
+from odyssey.model.naming import CONTROLLER, is_controller, maintenance_document
 from odyssey.model.places import command
 from odyssey.model.sight import Json, Sight, Silence, Told, part, port_subject, shortened
 from rdmp.checkup import Finding, of_certificate
+from rdmp.roles import ROLES, reserved_role
 from rdmp.texts import named, plural
 from rdmp.tls import Certificate, Identity
 
@@ -41,7 +42,7 @@ def findings_of(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> li
     """Every finding with its subject; what has a more exact finding has no alarm beside it."""
     found = _about("cluster", _of_cluster(sight, alarms, examined))
     for name in sorted(sight.connected, key=lambda name: (name in examined.hosts, name)):
-        kind = "host" if name in examined.hosts else name if name in (NETCONF, NAMES) else CONTROLLER
+        kind = "host" if name in examined.hosts else reserved_role(name) or CONTROLLER
         found += _about(f"{kind}/{name}", _of_member(sight, name, examined.release))
         if kind == "host" and name not in sight.twins:
             found += _about(f"host/{name}", _of_host(sight, name, examined))
@@ -92,8 +93,9 @@ def _of_member(sight: Sight, name: str, release: str) -> Iterator[Finding]:
         yield Finding("warning", "release", text, "bring all machines to one release (docs/upgrade.md)")
     if "time" in vitals:
         yield _of_clock(name, vitals["ahead"], vitals["doubt"])
+    members = {role for role, its in ROLES.items() if its.participates}
     for certificate in sight.certificates:
-        if certificate.identity.name == name and certificate.identity.role in ("agent", CONTROLLER, NETCONF, NAMES):
+        if certificate.identity.name == name and certificate.identity.role in members:
             yield from _if_good(certificate, sight.now)
 
 

@@ -13,6 +13,7 @@ from odyssey.model.alarms import alarms_of
 from odyssey.model.checkup import Examined, findings_of
 from odyssey.model.sight import Sight, Silence
 from rdmp.checkup import Finding
+from rdmp.roles import ROLES, Role
 from tests.unit.controller import samples
 from tests.unit.model.test_alarms import NOW, documents, observed, sight
 
@@ -58,6 +59,13 @@ def test_a_cluster_that_is_well_tells_what_was_checked() -> None:
     assert wrong(cluster()) == []
     texts = [one.text for one in findings_of(cluster(), (), EXAMINED)]
     assert "h2 eth1 is cabled to sw2:2, and frames of 1500 bytes arrive" in texts
+
+
+def test_a_new_kind_of_participant_is_not_taken_for_a_controller(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(ROLES, "census", Role(participates=True, named="one"))
+    found = findings_of(cluster(connected=frozenset({"census", "names", "controller-2"})), (), EXAMINED)
+    subjects = {one.subject for one in found if one.check == "connection"}
+    assert subjects >= {"census/census", "names/names", "controller/controller-2"}
 
 
 def test_a_nic_that_is_down_is_one_finding_and_not_its_port_too() -> None:
