@@ -10,22 +10,6 @@ from typing import Any
 from odyssey.machine.answers import BORDER_PORT, TRUNK_PORT, Answers
 from odyssey.model.profiles import PROFILES
 
-_ENTRIES = {"openvswitch": 100_000, "nexus9000": 1024, "alliedtelesis": 1000}
-_WHERE = {
-    "openvswitch": """\
-datapathId:   ovs-vsctl get bridge odyssey datapath_id
-port numbers: ovs-vsctl --columns=name,ofport list interface; ofport_request keeps them over a reboot""",
-    "nexus9000": """\
-datapathId:   show openflow switch 1 (DPID); `datapath-id 0x1` sets it
-port numbers: show openflow switch 1 ports
-maxEntries:   the size of the region openflow in: show hardware access-list tcam region
-A port of 40 Gbit/s can only be a link; say so beside maxEntries: "ports": {"49": {"matchesInPort": "no"}}""",
-    "alliedtelesis": """\
-datapathId:   show openflow status (dpid); `openflow datapath-id 1` sets it
-port numbers: show openflow status, before the name of each port
-maxEntries:   odysseyctl switch probe NAME --capacity 10000 finds out""",
-}
-
 _TEXT = """\
 // The hosts, switches and cables of the cluster {cluster}. Make the port numbers those of your cables, then:
 //   odysseyctl inventory apply FILE     and     odysseyctl doctor
@@ -93,7 +77,8 @@ _TAGGED = '\n  // "tagged": these switches cannot add a VLAN tag, so the hosts d
 
 def commented(answers: Answers, capacity: Mapping[str, int]) -> str:
     """Host N hangs on port N of each switch; `capacity` is that of each."""
-    names, tagged = answers.switches, PROFILES[answers.profile].needs_tagged
+    facts = PROFILES[answers.profile]
+    names, tagged = answers.switches, facts.needs_tagged
     ends = [{"switch": name, "port": TRUNK_PORT} for name in names]
     switches = (
         f"{json.dumps(name)}: {json.dumps(_switch(number, answers.profile))}" for number, name in enumerate(names, 1)
@@ -101,14 +86,14 @@ def commented(answers: Answers, capacity: Mapping[str, int]) -> str:
     hosts = (_host(name, port, answers, capacity, tagged=tagged) for port, name in enumerate(answers.hosts, 1))
     return _TEXT.format(
         cluster=answers.cluster, address=answers.address, mtu=answers.mtu, subnet=answers.subnet,
-        where=_indented(_WHERE[answers.profile], "    //   "), switches=_members(switches, 6),
+        where=_indented(facts.where, "    //   "), switches=_members(switches, 6),
         links=json.dumps(dict(zip("ab", ends, strict=True))) if len(ends) == 2 else "", borders=_borders(answers),
         hosts=_members(hosts, 4), tagged=_TAGGED if tagged else "",
     )  # fmt: skip
 
 
 def _switch(number: int, profile: str) -> dict[str, Any]:
-    return {"datapathId": f"{number:016x}", "profile": profile, "maxEntries": _ENTRIES[profile]}
+    return {"datapathId": f"{number:016x}", "profile": profile, "maxEntries": PROFILES[profile].first_entries}
 
 
 def _host(name: str, port: int, answers: Answers, capacity: Mapping[str, int], *, tagged: bool) -> str:

@@ -28,10 +28,10 @@ from tests.integration.controller_harness import Controller
 from tests.integration.controller_support import HOSTS, Lab, Pki, inside
 from tests.integration.tagged_frames import Cables, Seen
 from tests.unit.controller import samples, single_tables
+from tests.unit.controller.single_tables import SINGLE
 
 pytest_plugins = ["tests.integration.controller_fixtures"]
 
-SINGLE = ("nexus9000", "alliedtelesis")
 ENDS = {
     SwitchPort(f"sw{nic + 1}", number): (host, f"eth{nic}") for number, host in enumerate(HOSTS, 1) for nic in (0, 1)
 }

@@ -20,6 +20,7 @@ from odyssey.machine.answers import Answers, Known
 from odyssey.machine.daemons import AGENT, CONTROLLER, ORCHESTRATOR, WEB, MachineError
 from odyssey.machine.interfaces import Interfaces
 from odyssey.machine.record import Record
+from odyssey.model.profiles import PROFILES
 
 _AGAIN = "Mend that; `odysseyctl setup` then does what is left. `odysseyctl doctor` tells how far it came."
 
@@ -43,7 +44,7 @@ QUESTIONS = (
     Question("address", "ADDRESS", "Address of this machine in the management network", read.address),
     Question("hosts", "NAME,...", "Names of the hosts, in the order of their switch ports", read.hosts),
     Question("switches", "NAME[,NAME]", "Names of the switches, one or two", read.switches),
-    Question("profile", "PROFILE", "Their kind (openvswitch, nexus9000, alliedtelesis)", read.profile),
+    Question("profile", "PROFILE", f"Their kind ({', '.join(PROFILES)})", read.profile),
     Question("nics", "NIC[,NIC]", "NICs by which each host hangs on them", read.nics),
     Question("mtu", "BYTES", "MTU of the nodes", read.mtu),
     Question("subnet", "PREFIX", "Addresses for nodes", read.subnet),

@@ -7,9 +7,10 @@ from typing import Any
 
 from controller.entries.flows import VLAN_PRESENT
 from controller.intent.fabric import Intent
+from controller.profiles import PROFILES
 from tests.unit.controller import samples
 
-SINGLE = ("nexus9000", "alliedtelesis")
+SINGLE = tuple(name for name, profile in PROFILES.items() if not profile.capabilities.groups)
 EDGE_VLAN = 200
 
 

@@ -12,7 +12,8 @@ from odyssey.model.profiles import PROFILES
 
 def test_every_profile_of_the_schema_is_known() -> None:
     known = schemas.document("inventory")["$defs"]["switch"]["properties"]["profile"]["enum"]
-    assert set(known) == set(PROFILES)
+    assert set(known) == set(PROFILES), "schemas/inventory.schema.json and odyssey/model/profiles.py differ"
+    assert set(known) == set(PROGRAMMED), "schemas/inventory.schema.json and controller/profiles/__init__.py differ"
 
 
 @pytest.mark.parametrize("name", sorted(PROGRAMMED))
