@@ -17,6 +17,8 @@ from tests.fabric_check.openvswitch import OpenVSwitch
 
 MOST_ACCOUNTS = 20
 SETS_TO_TRACE = 6
+#: A profile that refuses everything would else be tried for ever, without a word.
+MOST_REFUSED_IN_A_ROW = 200
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,16 +72,21 @@ def run(
     seeds: Iterable[int], effort: Effort, shape: Shape, switches: OpenVSwitch | None = None, most: int | None = None
 ) -> Report:
     """Try cases, and count; at most ``most`` of those that are not refused."""
-    report = Report()
+    report, in_a_row = Report(), 0
     for seed in seeds:
         if report.cases == most:
             break
         case = Case.of(seed, shape)
         try:
             kinds = case.profiles
-        except IntentRefused:
+        except IntentRefused as error:
             report.refused += 1
+            if (in_a_row := in_a_row + 1) == MOST_REFUSED_IN_A_ROW:
+                what = f"{in_a_row} cases in a row are refused (tests/fabric_check/cases.py draws them)"
+                report.mismatches.append(Mismatch(seed, "the compiler", what, str(error)))
+                break
             continue
+        in_a_row = 0
         report.cases += 1
         report.by_profile[kinds] = report.by_profile.get(kinds, 0) + 1
         report.mismatches += _of(case, effort, switches, report)

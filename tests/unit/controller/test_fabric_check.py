@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import schemas
-from controller.intent.fabric import Intent, SwitchPort
+from controller.intent.fabric import Intent, Refusal, SwitchPort
 from controller.profiles import PROFILES
 from tests.fabric_check.case import Case, Mismatch
 from tests.fabric_check.cases import Shape, documents
@@ -40,6 +40,13 @@ def test_random_fabrics_do_what_the_policy_says(profile: str) -> None:
     report = run(range(1, 41), Effort(packets=200), Shape((profile,), mixed=0.0))
     assert not report.mismatches, accounts(report.mismatches)
     assert report.cases > 20 and report.packets > 2000 and report.delivered > 500, report
+
+
+def test_a_profile_that_refuses_everything_ends_the_check_with_its_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.fabric_check.run.MOST_REFUSED_IN_A_ROW", 3)
+    monkeypatch.setattr(type(PROFILES["openvswitch"]), "faults", lambda *_: [Refusal("inventory", "it is a toaster")])
+    report = run(range(1, 10), Effort(), OPEN_VSWITCH, most=1)
+    assert report.refused == 3 and "it is a toaster" in accounts(report.mismatches)
 
 
 def test_nothing_of_ours_matches_what_comes_in_at_the_ports_of_others() -> None:
