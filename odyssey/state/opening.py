@@ -34,7 +34,8 @@ def make_store(config: Config) -> Store:
     if _PASSWORD.search(settings.url):
         raise ConfigError("[store] url holds a password; put it into a file of mode 0600, named by password_file")
     if (found := _DATABASES.get(settings.url.partition("://")[0])) is None:
-        raise ConfigError("[store] url must begin with postgresql:// or mongodb://; leave it out for SQLite")
+        known = ", ".join(f"{scheme}://" for scheme in _DATABASES)
+        raise ConfigError(f"[store] url must begin with one of {known}; leave it out for SQLite")
     for option, file in _FILES.findall(settings.url):
         try:
             Path(unquote(file)).read_bytes()

@@ -292,7 +292,7 @@ async def test_a_server_without_tls_is_refused_unless_the_url_allows_it(tmp_path
         ("mongodb://db1/odyssey?replicaSett=rs0", "Unknown option"),
         ("mongodb://odyssey@db1/odyssey", "name a password_file"),
         ("postgresql://db1/odyssey?sslrootcert=/no/ca.pem", "/no/ca.pem cannot be read"),
-        ("mysql://db1/odyssey", "must begin with"),
+        ("mysql://db1/odyssey", r"must begin with one of postgresql://, .*mongodb\+srv://"),
     ],
 )
 async def test_a_wrong_url_is_refused_at_once(tmp_path: Path, wrong: str, refusal: str) -> None:

@@ -77,9 +77,12 @@ class Database(ABC):
 
     Each method connects if it must, ends in bounded time, and may raise AwayError. None holds a lock between two
     messages: an orchestrator that freezes would keep all others out.
+
+    It is made as `Kind(url, password, timeout)`, which connects to nothing and raises ValueError for a wrong `url`.
     """
 
     KIND: ClassVar[str]
+    """What people are told that the store is."""
 
     @abstractmethod
     async def create(self) -> None:
