@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+import re
 import sys
 import threading
 from collections.abc import AsyncIterator, Mapping
@@ -19,7 +20,7 @@ import schemas
 from agents.metrics import MetricSource, NodeHandle
 from agents.metrics.application import ANSWER_LIMIT, SAMPLE_LIMIT, ControlSource, PrometheusSource, sums
 from agents.metrics.cgroup import Cgroup, folders
-from agents.metrics.meter import Meter
+from agents.metrics.meter import _KERNEL, Meter
 from agents.metrics.sampler import Sampler
 from agents.metrics.source import Isolated, Unreadable, load_source
 from agents.metrics.values import APP_LIMIT, Rates, Reports, document, usable
@@ -27,6 +28,7 @@ from agents.spec import Control, Exposition
 from agents.table import NodeTable
 from node import control
 from rdmp.settings import ConfigError
+from tests.imports import ROOT
 from tests.ports import free_port
 from tests.unit.agents.documents import spec
 from tests.unit.agents.fake_driver import FakeDriver
@@ -55,6 +57,19 @@ def test_only_what_the_schema_allows_is_taken() -> None:
     bad = {"a": math.nan, "b": -math.inf, "c": 10**400, "d": "1", "e": None, "f g": 1, "h\n": 1, 7: 1, "i" * 65: 1}
     assert usable({**bad, "good": -2}) == {"good": -2}
     schemas.check("node-metrics", document({f"app.n{number}": 1e18 for number in range(2 * APP_LIMIT)}))
+
+
+def test_what_is_measured_is_known_wherever_a_metric_is_named() -> None:
+    metric = schemas.document("thresholds")["$defs"]["threshold"]["properties"]["metric"]
+    page, docs = ((ROOT / file).read_text(encoding="utf-8") for file in ("web/static/change.js", "docs/metrics.md"))
+    lists = {
+        "schemas/node-metrics.schema.json": set(schemas.document("node-metrics")["properties"]) - {"app"},
+        "schemas/thresholds.schema.json, pattern": re.findall(r"\w+", metric["pattern"].partition("(app|")[0]),
+        "schemas/thresholds.schema.json, x-expected": metric["x-expected"].partition("one of ")[2].split(", "),
+        "web/static/change.js": re.findall(r"\w+", page.partition("const METRICS = [")[2].partition("]")[0]),
+        "docs/metrics.md": [name for name in _KERNEL if f"`{name}`" in docs],
+    }
+    assert {place: odd for place, names in lists.items() if (odd := _KERNEL.keys() ^ names)} == {}
 
 
 def test_news_is_told_at_once_and_the_rest_in_time() -> None:
