@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import datetime
 import itertools
+import re
 import subprocess
 import tomllib
 from collections.abc import Callable
@@ -15,10 +16,10 @@ import pytest
 from lab.bare.machines import ALL
 from lab.shell import LabError, run
 from odyssey.machine.daemons import DAEMONS
-from release import changelog, making
+from release import changelog, environment, making
 from release.history import VERSION_FILE, Sources
-from release.packages import SCRIPTS, packages
-from tests.imports import ROOT
+from release.packages import DEBIAN, SCRIPTS, packages
+from tests.imports import ALLOWED, ROOT
 from tests.install.pages import sections
 
 DAY = datetime.date(2027, 1, 2)
@@ -133,6 +134,27 @@ def test_the_packages_have_every_program_and_unit_and_odysseyctl_knows_them() ->
         assert f"\nUser={daemon.user}\n" in unit and f"--config {daemon.config}\n" in unit
     for package, script in itertools.product(made, SCRIPTS):
         subprocess.run(["sh", "-n"], input=package.script(script), text=True, check=True)
+
+
+def test_an_upgrade_leaves_out_no_package_and_no_unit() -> None:
+    made = packages("1.0.0")
+    names, units = {one.name for one in made}, {unit for one in made for unit in one.units}
+    for script, listed, wanted in (
+        ("postinst", r"for unit in (odyssey.*); do", units),
+        ("install", r"dpkg-query -W -f '.*?' ([^>]*) 2>", names),
+        ("install", r"(odyssey \|.*)\) packages=", names),
+    ):
+        (found,) = re.findall(listed, (DEBIAN / script).read_text(encoding="utf-8"))
+        assert set(re.findall(r"[\w-]+", found)) == wanted, f"release/debian/{script}: {found}"
+
+
+def test_every_house_with_a_program_is_packed_and_checked() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    houses, tool = set(environment.HOUSES), project["tool"]
+    assert {entry.partition(".")[0] for entry in project["project"]["scripts"].values()} <= houses
+    assert houses == set(tool["hatch"]["build"]["targets"]["wheel"]["packages"])
+    assert houses <= set(tool["ruff"]["lint"]["isort"]["known-first-party"])
+    assert houses <= ALLOWED.keys() <= set(tool["mypy"]["files"])
 
 
 @pytest.mark.parametrize("page", ["install.md", "upgrade.md"])

@@ -14,8 +14,10 @@ import pytest
 import agents.config
 import controller.config
 import controller.netconf.config
+import names.config
 import odyssey.config
 import web.config
+from odyssey.machine.daemons import DAEMONS
 from rdmp.settings import ConfigError, Settings, load
 from tests.imports import ROOT
 
@@ -25,6 +27,7 @@ REQUIRED: dict[type[Settings], str] = {
     agents.config.Config: MEMBER,
     controller.config.Config: MEMBER,
     controller.netconf.config.Config: MEMBER,
+    names.config.Config: MEMBER,
     web.config.Config: MEMBER,
 }
 EACH = pytest.mark.parametrize("kind", REQUIRED, ids=lambda kind: kind.NAME)
@@ -35,6 +38,10 @@ def read(folder: Path, kind: type[Settings], text: str) -> Any:
     file = folder / f"{kind.NAME}.toml"
     file.write_text(f"[{kind.NAME}]\n{REQUIRED[kind]}{text}", encoding="utf-8", errors="surrogateescape")
     return load(file, kind)
+
+
+def test_every_daemon_is_tried_here() -> None:
+    assert {kind.NAME for kind in REQUIRED} == {daemon.table for daemon in DAEMONS.values()}
 
 
 @EACH
