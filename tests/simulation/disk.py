@@ -24,7 +24,6 @@ class Disk:
         self.entries: dict[str, Entry] = {}
         self.meta = Meta()
         self.state: dict[str, Any] = {}
-        self.was_lost = False
         self.full_until = 0.0
 
     def full(self) -> bool:
@@ -49,7 +48,6 @@ class Disk:
     def lose(self) -> None:
         """The journal is gone; an empty one takes its place."""
         self.entries, self.meta, self.state = {}, Meta(), {}
-        self.was_lost = True
 
     def _apply(self, write: Write) -> None:
         if write.meta is not None:

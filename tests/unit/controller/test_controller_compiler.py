@@ -20,7 +20,6 @@ from controller.entries.flows import FlowEntry, Kind, TableSet, make_cookie
 from controller.intent.fabric import Document, IntentRefused, SwitchPort
 from tests.unit.controller import samples
 
-LB_1, APP_2 = "172.16.10.2", "172.16.20.3"
 REWRITE = "set_field:02:fa:00:00:00:01->eth_src,set_field:02:00:ac:10:14:03->eth_dst"
 
 

@@ -14,8 +14,6 @@ from hypothesis import strategies as st
 
 from lab.images import SOURCES
 
-MAINTENANCE, READY = 0x01, 0x00
-
 
 def load() -> Any:
     """Import the script from the image's sources."""
