@@ -76,6 +76,8 @@ class Snapshot:
     `machines` are the virtual ones that were made, `booting` those that are being made, and `pools` tells how many
     somebody wants.
 
+    `ending` are the nodes that are retired, and whose end their hosts have not told yet, each with its host.
+
     `cut` are hosts that nobody reaches although their agents answer, and how that is known.
 
     `avoid` are hosts and standby nodes that the plan does without, and why; `hidden` are the platforms of which whoever
@@ -108,6 +110,7 @@ class Snapshot:
     machines: Mapping[str, Machine] = field(default_factory=dict)
     booting: Mapping[str, Machine] = field(default_factory=dict)
     pools: Mapping[str, PoolState] = field(default_factory=dict)
+    ending: Mapping[str, str] = field(default_factory=dict)
     cut: Mapping[str, str] = field(default_factory=dict)
     avoid: Mapping[str, str] = field(default_factory=dict)
     hidden: frozenset[str] = frozenset()
@@ -305,6 +308,10 @@ class Snapshot:
     def drained(self, node: NodeState) -> bool:
         """Whether somebody waits for the last connections of a node, and holds it meanwhile."""
         return node.phase == DRAINING and f"node/{node.name}" in self.reserved
+
+    def finishing(self) -> frozenset[str]:
+        """The hosts on which retired nodes are still ending. For one that is away nothing waits."""
+        return self.present.intersection(self.ending.values())
 
     def dependents(self, key: str) -> tuple[str, ...]:
         """Keys of the networks that depend on the network `key`, of all platforms, sorted."""

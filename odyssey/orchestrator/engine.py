@@ -449,7 +449,7 @@ class Engine:
         await self.locks.release(work.call.id)
         before: tuple[str, ...] = ()
         while True:
-            found = stands(self.seen() if step.pools else self._view.state(), step, self.waits)
+            found = stands(self._view.state() if step.networks else self.seen(), step, self.waits)
             told = tuple(one.text for one in found)
             if told != before:
                 work.tell({"kind": "watch", "subjects": {one.subject: one.text for one in found}})

@@ -141,10 +141,27 @@ def _nodes_left(snapshot: Snapshot, subject: str, hosts: Set[str], why: Mapping[
     if staying:
         text += f"; {listed(sorted(staying))} stay{'s' if len(staying) == 1 else ''}, with the volume there"
     reasons = dict.fromkeys(why[node.key] for node in left if node.key in why)
-    if left or not staying:
-        return Standing(subject, "; ".join([text, *reasons]), not left)
+    if left:
+        return Standing(subject, "; ".join([text, *reasons]), False)
+    if (ending := _ending(snapshot, subject, hosts, text)) is not None:
+        return ending
+    if not staying:
+        return Standing(subject, text, True)
     error = f"{listed(sorted(staying))} still run{'s' if len(staying) == 1 else ''} on {subject}, where the data is"
     return Standing(subject, text, True, error, code="staying")
+
+
+def _ending(snapshot: Snapshot, subject: str, hosts: Set[str], text: str) -> Standing | None:
+    """How it stands while programs still end there, or in machines there: power must stay on until they have."""
+    hosts = {*hosts, *(name for name, machine in snapshot.machines.items() if machine.within in hosts)}
+    if not (ending := {node: host for node, host in snapshot.ending.items() if host in hosts}):
+        return None
+    text += f"; waiting for the end of {listed(sorted(ending))}"
+    if not hosts.isdisjoint(snapshot.finishing()):
+        return Standing(subject, text, False)
+    away = listed(sorted(set(ending.values())))
+    error = f"whether {listed(sorted(ending))} ended is known only when the agent of {away} is back; then ask again"
+    return Standing(subject, text, True, error, waits=True, code="pending")
 
 
 def leaving(snapshot: Snapshot, host: str) -> list[NodeState]:

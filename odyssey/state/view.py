@@ -183,6 +183,15 @@ class StateView:
             needs.append(Needs(images=frozenset(filter(None, [revision["imageId"]]))))
         return reduce(or_, needs, Needs())
 
+    def _ending(self) -> dict[str, str]:
+        """A node leaves the state with the decision; its program may take its `stopGrace` after that."""
+        return {
+            node: host
+            for record in self.unfinished() if record.state == "committed"
+            for host in record.takers("stop") if host not in record.done.get("stop", ())
+            for node in record.participants[host]["stages"]["stop"].get("nodes", ())
+        }  # fmt: skip
+
     def snapshot(
         self,
         holdings: Mapping[str, Holdings],
@@ -199,6 +208,6 @@ class StateView:
         coming = {key: value for changes in open_ for key, value in changes.items() if value is not None}
         seen = replace(
             self.state(), reserved=self.held(), holdings=holdings, present=frozenset(since), since=since,
-            switches=switches,
+            switches=switches, ending=self._ending(),
         )  # fmt: skip
         return seen.expecting({**coming, **placed})

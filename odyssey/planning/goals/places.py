@@ -94,6 +94,8 @@ def may_vacate(state: Snapshot, place: str) -> bool:
     hosts = hosts_in(state.inventory, place)
     if any(node.host in hosts for node in (*state.nodes.values(), *state.pending.values())):
         return False
+    if not state.finishing().isdisjoint(hosts):
+        return False
     used = switches - state.unused().keys()
     return use.force or not any((*needed(state, used), *untold(state, used)))
 

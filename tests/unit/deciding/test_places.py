@@ -10,10 +10,11 @@ from typing import Any
 import pytest
 
 from odyssey.deciding.places import Switching, given_up, switching
-from odyssey.model.places import rack_of
+from odyssey.model.places import PlaceUse, rack_of
 from odyssey.model.sight import Sight
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.goals import DropGoal, Goal, HostGoal, MaintenanceGoal, PlaceGoal, RestoreGoal, plan
+from odyssey.planning.goals.places import may_vacate
 from odyssey.planning.steps import PlanRefused, WatchStep
 from odyssey.planning.watching import stands
 from tests.unit.controller import samples
@@ -158,6 +159,21 @@ def test_a_node_with_a_volume_keeps_the_switches_of_its_rack_in_use_unless_it_is
     one.world.reach(PlaceGoal(rack, "draining", stops=True))
     one.go(15, 30)
     assert not racks(one, "db") and one.world.state.unused().keys() == members(rack)[0]
+
+
+def test_a_drain_is_over_and_takes_switches_only_when_the_last_program_has_ended() -> None:
+    world, rack = cluster().world, "north/r1"
+    host = min(members(rack)[1])
+    world.reach(HostGoal(host, "draining"))
+    empty = world.state.folded({"place/north/r1": PlaceUse("draining").document()})
+    ending = replace(empty, ending={"shop-db-1": host})
+    assert may_vacate(empty, rack) and not may_vacate(ending, rack)
+    away = replace(ending, present=ending.present - {host})
+    for step in (WatchStep(host=host), WatchStep(place=rack)):
+        (standing,) = stands(ending, step, {})
+        assert not standing.over and "waiting for the end of shop-db-1" in standing.text
+        (standing,) = stands(away, step, {})
+        assert standing.over and standing.code == "pending"
 
 
 def test_tiers_that_keep_together_stand_in_one_site_over_its_racks_and_others_spread() -> None:

@@ -13,7 +13,7 @@ import pytest
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.sqlite import SqliteStore
 from odyssey.state.store import Set, Step, Written
-from odyssey.state.view import StateView
+from odyssey.state.view import Entry, StateView
 from rdmp.records import TxProgress, TxRecord
 
 
@@ -44,6 +44,19 @@ async def opened(path: Path, kind: type[SqliteStore] = SqliteStore) -> tuple[Sql
     log = StoreDecisionLog(store, view, kept=3)
     await log.load()
     return store, log, view
+
+
+def test_a_retired_node_is_ending_until_its_host_has_stopped_it() -> None:
+    stops = {host: {"prepare": None, "stages": {"stop": {"nodes": [f"on-{host}"]}}} for host in ("h1", "h2")}
+    retire, view = replace(record("a"), participants=stops, stages=("stop",), changes={}), StateView()
+
+    def ending(now: TxRecord) -> dict[str, str]:
+        view.put(Entry(now, None, ""))
+        return dict(view.snapshot({}, {}, {}).ending)
+
+    assert ending(retire) == {}
+    assert ending(replace(retire, state="committed", done={"stop": ("h1",)})) == {"on-h2": "h2"}
+    assert ending(replace(retire, state="committed", finished=True)) == {}
 
 
 async def test_an_aborted_transaction_holds_only_what_a_host_that_is_away_may_still_use(tmp_path: Path) -> None:
