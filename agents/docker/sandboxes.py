@@ -49,8 +49,11 @@ class Sandboxes:
         try:
             return await self._engine.create(sandbox_name(node), config)
         except DockerError as error:
-            self._image_known = self._image_known and not error.missing
-            raise
+            if not error.missing:
+                raise
+        self._image_known = False  # `docker system prune` takes it from a host without nodes
+        await self.ensure_image()
+        return await self._engine.create(sandbox_name(node), config)
 
     async def start(self, identity: str) -> Container:
         """Start a sandbox and return it as it runs."""

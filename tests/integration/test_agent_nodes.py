@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import schemas
-from agents.docker.containers import POOL, Owner, sandbox_config
+from agents.docker.containers import POOL, SANDBOX_IMAGE, Owner, sandbox_config
 from agents.docker.engine import DockerError
 from agents.docker.sandboxes import Sandboxes
 from agents.driver import HostUnreachable
@@ -420,6 +420,13 @@ async def test_the_host_name_is_the_nodes_also_after_a_restart(
     await agent.add("t1", node_spec(command=["sh", "-c", "hostname; exec httpd -f -p 8080"]))
     os.kill(host.pid("shop-app-1"), signal.SIGKILL)
     await until(lambda: host.client.logs("shop-app-1") == b"shop-app-1\n" * 2)
+
+
+async def test_a_node_starts_after_the_image_of_sandboxes_was_pruned(host: DockerHost, agent: Agent) -> None:
+    await agent.driver._sandboxes.ensure_image()
+    host.client.remove_image(SANDBOX_IMAGE, force=True)
+    await agent.add("t1", node_spec())
+    assert "shop-app-1.sandbox" in host.identities()
 
 
 async def test_nodes_of_an_earlier_version_stay_and_its_spare_sandboxes_go(
