@@ -255,7 +255,7 @@ def _drops(answer: Mapping[str, Any]) -> Iterator[tuple[str, str, int]]:
         what = f"{one['switch']} port {one['port']} ({attached_word(one['attached'])})"
         yield what, "spoofed source, or a node that is not admitted", one["spoofedPackets"]
     for name, one in answer["switches"].items():
-        yield f"switch {name}", "later fragment", one["fragmentPackets"]
+        yield f"switch {name}", "fragment of a packet above the MTU", one["fragmentPackets"]
     for one in answer["dependencies"].values():
         yield f"{one['from']} -> {one['to']}", "opened from a service port", one["turnedPackets"]
     for name, one in answer["nodes"].items():
