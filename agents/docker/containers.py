@@ -233,7 +233,7 @@ def workload_config(
             "CapAdd": list(dict.fromkeys([*policy.capabilities, *said.get("capabilities", ())])),
             "SecurityOpt": ["no-new-privileges"],
             "Init": init,
-            "PidsLimit": policy.pids,
+            "PidsLimit": _pids(said, policy),
             "LogConfig": {"Type": "json-file", "Config": _log(said.get("logs", {}), policy)},
             "Mounts": _mounts(spec, paths, labels),
             "RestartPolicy": {"Name": "no"},
@@ -251,6 +251,7 @@ _OPTIONS = {"user": "User", "entrypoint": "Entrypoint", "workingDirectory": "Wor
 """What the API calls fields of the schema `container` that it takes as they are."""
 
 _MIB = 1024 * 1024
+_PID_MAX = 1 << 22  # PID_MAX_LIMIT of Linux (proc(5)): a control group takes no higher limit
 
 
 def _host_options(said: Mapping[str, Any]) -> dict[str, Any]:
@@ -271,6 +272,13 @@ def _host_options(said: Mapping[str, Any]) -> dict[str, Any]:
     if "init" in said:
         options["Init"] = said["init"]
     return options
+
+
+def _pids(said: Mapping[str, Any], policy: Policy) -> int:
+    """How many processes and threads a workload may have; -1 is no limit. Who was allowed more by `nproc` gets them."""
+    nproc = said.get("ulimits", {}).get("nproc", 0)
+    most: int = nproc if isinstance(nproc, int) else nproc["hard"]
+    return max(most, policy.pids) if 0 <= most <= _PID_MAX else -1
 
 
 def _sysctls(wanted: Mapping[str, str], *, network: bool) -> dict[str, str]:

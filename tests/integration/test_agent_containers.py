@@ -69,6 +69,15 @@ def ours(host: DockerHost, container: Mapping[str, Any]) -> str:
     return str(host.client.create_container_from_config(config, next(_names))["Id"])
 
 
+@pytest.mark.parametrize(
+    ("nproc", "pids"), [(100, 512), (4096, 4096), ({"soft": 1024, "hard": 4096}, 4096), (-1, -1), (1 << 40, -1)]
+)
+def test_who_is_allowed_more_processes_gets_them(nproc: Any, pids: int) -> None:
+    spec = NodeSpec.parse(node_spec(container={"ulimits": {"nproc": nproc}}))
+    paths = Paths(Path("/tmp"), Path("/etc/hosts"), Path("/etc/resolv.conf"))
+    assert workload_config(spec, WEB, "", {}, paths, Policy(), init=True)["HostConfig"]["PidsLimit"] == pids
+
+
 def seen(host: DockerHost, identity: str) -> dict[str, Any]:
     """The options of a container, as the engine shows them: what was not said is left out, however it is written."""
     document = host.client.inspect_container(identity)
