@@ -25,6 +25,7 @@ from odyssey.orchestrator.calls import Call, CallBook
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions
+from odyssey.orchestrator.shares import require_room
 from odyssey.orchestrator.steps import Outcome, StepRunner
 from odyssey.orchestrator.work import End, Listener, MayHearOf, Work
 from odyssey.planning.goals import CloseGoal, Goal, RetireGoal, plan
@@ -196,27 +197,13 @@ class Engine:
         call_id = work.call.id
         if call_id not in self._running:
             if not work.own:
-                self._require_room()
+                require_room(work, self._running.values(), self._limits)
             self._running[call_id] = work
             work.task = asyncio.create_task(self._work(work), name=f"call {call_id}")
             work.task.add_done_callback(lambda task: task.cancelled() or task.exception())  # its caller may be gone
             for tell in self.on_start:
                 tell(work)
         return self._running[call_id]
-
-    def _require_room(self) -> None:
-        """Refuse a call beyond the limits. Raises RpcError.
-
-        Calls that only watch what odysseyd does take no place of those that work, and nobody takes any of odysseyd's.
-        """
-        people = [one for one in self._running.values() if not one.own]
-        watching = sum(one.watches for one in people)
-        limits = self._limits
-        for name, count, most in (
-            ("calls", len(people) - watching, limits.calls), ("watching_calls", watching, limits.watching_calls),
-        ):  # fmt: skip
-            if count >= most:
-                raise RpcError("too_many_calls", f"{most} calls are in work ([limits] {name}); repeat later")
 
     async def _planned(self, work: Work) -> Mapping[str, Any]:
         _, planned, _ = await self._plan(work)

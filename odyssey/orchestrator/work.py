@@ -52,6 +52,16 @@ class Work:
         options: Mapping[str, Any] = self.call.request.get("options", {})
         return options
 
+    @property
+    def caller(self) -> str:
+        """Who has made the call, or has taken it up again."""
+        return self.call.by or self.call.subject
+
+    @property
+    def confined(self) -> bool:
+        """Whether the caller may do this on some platforms alone: only a role for all covers the one without a name."""
+        return not self.may_hear_of("")
+
     def require_index(self, index: int) -> None:
         """Raise RpcError if the call has not begun, and was planned at another index."""
         if self.call.goal is None and (seen := self.options.get("index")) not in (None, index):

@@ -298,6 +298,29 @@ async def test_calls_beyond_the_limit_leave_nothing(world: World) -> None:
         await asyncio.gather(*running, return_exceptions=True)
 
 
+async def test_a_role_for_one_platform_leaves_room_for_the_calls_of_others(world: World) -> None:
+    await world.apply(platform({"app": network(1)}))
+    world.runner.may_go_on.clear()
+    begun: list[str] = []
+    world.engine.on_start.append(lambda work: begun.append(work.call.id))
+
+    def confined(call_id: str) -> asyncio.Task[Mapping[str, Any]]:
+        request = {"SYSServiceID": "addNode", "id": call_id, "data": [{"System": add()}]}
+        return asyncio.create_task(world.engine.submit(request, "user/bob", _unheard, lambda name: name == "shop"))
+
+    async with asyncio.timeout(PATIENCE):
+        first = confined("first")
+        while not begun:
+            await asyncio.sleep(0.01)
+        with pytest.raises(RpcError, match="user/bob has 1 of 2 calls in work"):
+            await confined("second")
+        other = asyncio.create_task(world.call("addPlatform", "p5", {"document": platform({"a": network(5)}, "p5")}))
+        while "p5" not in begun:
+            await asyncio.sleep(0.01)
+        world.runner.may_go_on.set()
+        await asyncio.gather(first, other, return_exceptions=True)
+
+
 async def test_an_id_whose_answer_is_no_longer_kept_is_not_used_for_something_else(world: World) -> None:
     await world.apply(platform({"app": network(1)}), "first")
     call = await world.calls.find("first")
