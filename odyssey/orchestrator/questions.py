@@ -7,7 +7,10 @@ import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence, Set
+from contextlib import AbstractAsyncContextManager, nullcontext
+from contextvars import Context
 from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
 import schemas
 from odyssey.deciding.outlook import Left
@@ -15,11 +18,14 @@ from odyssey.model.holdings import Holdings, Needs
 from odyssey.model.naming import CONTROLLER
 from odyssey.model.sight import Silence, Told
 from odyssey.planning.participants import PARTICIPANTS
+from odyssey.state.audit import caller
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
 
 T = TypeVar("T")
 _log = logging.getLogger(__name__)
+AT_ONCE = 8
+"""Questions that one caller has open at one participant. That one answers 64 at most, and has to tell its health."""
 
 
 async def each(names: Iterable[str], ask: Callable[[str], Awaitable[T]]) -> dict[str, T]:
@@ -38,6 +44,7 @@ class Questions:
         self._timeout = timeout
         self._asking: dict[tuple[Needs, frozenset[str]], asyncio.Task[dict[str, Holdings]]] = {}
         self._turn = asyncio.Lock()
+        self._places: WeakValueDictionary[tuple[str, str], asyncio.Semaphore] = WeakValueDictionary()
 
     def present(self) -> Mapping[str, float]:
         """The participants that are connected now, and since when; of several controllers the first is `controller`."""
@@ -64,10 +71,17 @@ class Questions:
         """
         if name == CONTROLLER:
             name = self._spokesman()
-        answer = await self._hub.call(name, method, params, seconds or self._timeout, on_progress)
+        # What tells its progress is an order that may take hours, and no question.
+        async with self._place(name) if on_progress is None else nullcontext():
+            answer = await self._hub.call(name, method, params, seconds or self._timeout, on_progress)
         if name in self.agents() and (faults := schemas.validate(f"agent-answers#/properties/{method}", answer)):
             raise RpcError("bad_answer", f"what {name} answers to {method} is not valid: {faults[0].message}", faults)
         return answer
+
+    def _place(self, name: str) -> AbstractAsyncContextManager[None]:
+        """Whoever asks much waits for its own questions, and nobody else does; that time is not the participant's."""
+        subject = caller()
+        return self._places.setdefault((subject, name), asyncio.Semaphore(AT_ONCE)) if subject else nullcontext()
 
     async def try_ask(
         self, name: str, method: str, params: Mapping[str, Any], seconds: float | None = None
@@ -114,7 +128,8 @@ class Questions:
         They go on one in each turn of the event loop, so that heartbeats and answers are read between their plans.
         """
         if (question := (needs, self.agents())) not in self._asking:
-            self._asking[question] = asyncio.create_task(self.holdings(*question), name="holdings")
+            # Of no caller: the others must not wait behind the questions of the first.
+            self._asking[question] = asyncio.create_task(self.holdings(*question), name="holdings", context=Context())
             self._asking[question].add_done_callback(lambda _: self._asking.pop(question))
         answers = await asyncio.shield(self._asking[question])
         async with self._turn:

@@ -34,6 +34,11 @@ def calling(subject: str, address: str, groups: Sequence[str]) -> Iterator[None]
         _caller.reset(before)
 
 
+def caller() -> str:
+    """The subject in whose `calling` this runs; empty for what odysseyd does of its own accord."""
+    return str(_caller.get({}).get("subject", ""))
+
+
 def account(
     subject: str, service: str, *, result: Result = "done", on: str = "", text: str = "", call: str = "", tx: str = "",
     address: str = "", groups: Sequence[str] = (),
@@ -42,8 +47,8 @@ def account(
 
     `subject` is `<role>/<name>`, `service` the method or the deed (`ca.revoke`), `on` what it is done to.
     """
-    if (caller := _caller.get({})).get("subject") == subject:
-        address, groups = address or caller["address"], groups or caller["groups"]
+    if (known := _caller.get({})).get("subject") == subject:
+        address, groups = address or known["address"], groups or known["groups"]
     names = {"subject": subject, "service": service, "on": on, "call": call, "tx": tx, "address": address}
     fields = {
         **{key: _cut(value, NAME_BYTES) for key, value in names.items()},

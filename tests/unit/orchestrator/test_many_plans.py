@@ -8,7 +8,8 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 from odyssey.model.holdings import Needs
-from odyssey.orchestrator.questions import Questions
+from odyssey.orchestrator.questions import AT_ONCE, Questions
+from odyssey.state.audit import calling
 
 APP, DB = Needs(frozenset({"app:1"})), Needs(frozenset({"db:1"}))
 
@@ -40,3 +41,25 @@ async def test_they_go_on_in_turn_also_if_the_first_has_left() -> None:
         await asyncio.sleep(0)
         seen.add(sum(task.done() for task in others))
     assert seen >= {1, 2, 3, 4} and all(task.result() for task in others)
+
+
+async def test_who_asks_much_waits_for_its_own_questions_and_nobody_else_does() -> None:
+    questions, call = hosts()
+    may_answer = asyncio.Event()
+
+    async def answer(*_: object) -> Any:
+        await may_answer.wait()
+        return {"images": {}}
+
+    call.side_effect = answer
+    with calling("user/bob", "", ()):
+        flood = [asyncio.create_task(questions.ask("h1", "holdings", {})) for _ in range(70)]
+    await asyncio.sleep(0)
+    assert call.await_count == AT_ONCE
+    with calling("user/alice", "", ()):
+        other = asyncio.create_task(questions.ask("h1", "holdings", {}))
+    own = asyncio.create_task(questions.ask("h1", "holdings", {}))
+    await asyncio.sleep(0)
+    assert call.await_count == AT_ONCE + 2
+    may_answer.set()
+    assert all(await asyncio.gather(*flood, other, own))
