@@ -3,18 +3,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from odyssey.api.accounting import carry_out
 from odyssey.api.events import farewell
 from odyssey.api.method import Rpc
-from odyssey.api.roles import AccessRole, Permission, authorise, require_unconfined
+from odyssey.api.roles import AccessRole, Permission, authorise, permits, require_unconfined
 from odyssey.api.runs import Runs, told
 from odyssey.audit.recorder import Recorder
+from odyssey.orchestrator.shares import require_share
 from odyssey.state.view import StateView
 from rdmp.events import EventLog
 from rdmp.hub import Hub
@@ -55,6 +57,7 @@ class Inside:
         self._roles = roles
         self._runs = runs
         self._recorder = recorder
+        self._confined: dict[str, list[str]] = {}  # by host, the subject of each stream that counts for a share
 
     async def stream(self, peer: Caller, method: str, params: Json, near: Stream) -> Json:
         """Answer one stream of `peer`, whose parameters were checked, for as long as it lasts. Raises RpcError."""
@@ -62,7 +65,8 @@ class Inside:
         recording = functools.partial(carry_out, self._recorder, by, Rpc(method), params)
         if method == "run":
             authorise(peer, Permission(method, params["platform"], params["network"]), self._roles)
-            return await recording(lambda: self._runs.run(by, params, near))
+            share = functools.partial(self._share, peer, method)
+            return await recording(lambda: self._runs.run(by, params, near, share))
         node = params["node"]
         place = await self._place(node, gone=method == "logs", before=params.get("gone", False))
         if place is None:
@@ -70,7 +74,22 @@ class Inside:
             meant = similar(node, [str(one["node"]) for one in self._view.values("node/")])
             raise RpcError("not_found", f"there is no node {node} (odysseyctl node ls){meant}")
         authorise(peer, Permission(method, place.platform, place.network), self._roles)
-        return await recording(lambda: self._enter(by, method, params, place, near))
+        with self._share(peer, method, place.host):
+            return await recording(lambda: self._enter(by, method, params, place, near))
+
+    @contextlib.contextmanager
+    def _share(self, peer: Caller, method: str, host: str) -> Iterator[None]:
+        """Count a stream of somebody confined: those of all go to a host by one connection. Raises RpcError."""
+        if permits(peer, Permission(method), self._roles):
+            yield
+            return
+        holders, most = self._confined.setdefault(host, []), self._hub.limits.streams_per_peer
+        require_share(peer.subject, holders, most, f"of {most} streams to host {host} ([rdmp] streams_per_peer)")
+        holders.append(peer.subject)
+        try:
+            yield
+        finally:
+            holders.remove(peer.subject)
 
     async def _enter(self, by: str, method: str, params: Json, place: _Place, near: Stream) -> Json:
         node = params["node"]

@@ -7,7 +7,8 @@ import asyncio
 import secrets
 import shlex
 import string
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager
 from typing import Any
 
 from odyssey.model.naming import network_document, network_key, node_document, task_node
@@ -18,6 +19,8 @@ from rdmp.rpc import RpcError
 from rdmp.streams import Stream, relay
 
 Json = Mapping[str, Any]
+Share = Callable[[str], AbstractContextManager[None]]
+"""Holds one of the caller's streams to a host. Raises RpcError if it has too many."""
 _POLL = 0.02
 """Seconds between two looks whether a node has its place."""
 _SHOWN = 1000
@@ -42,7 +45,7 @@ class Runs:
         self._longest = longest
         self._ending: set[asyncio.Task[None]] = set()
 
-    async def run(self, by: str, params: Json, near: Stream) -> Json:
+    async def run(self, by: str, params: Json, near: Stream, share: Share) -> Json:
         """Run a command in a new node for as long as it lasts. Raises RpcError."""
         platform, network = params["platform"], params["network"]
         await self._engine.settled(network_document(network_key(platform, network)))  # somebody may be removing it
@@ -51,18 +54,23 @@ class Runs:
         goal = RunGoal(platform, network, node, self._longest)
         work = asyncio.create_task(self._engine.pursue(goal, "somebody runs a command", by), name=f"node {node}")
         try:
-            return await self._converse(by, node, work, params, near)
+            with share(host := await self._host(node, work)):
+                return await self._converse(by, node, host, work, params, near)
         finally:
             ending = asyncio.create_task(self._end(node, work), name=f"end of {node}")
             self._ending.add(ending)
             ending.add_done_callback(self._ending.discard)
 
-    async def _converse(self, by: str, node: str, work: asyncio.Task[Json], params: Json, near: Stream) -> Json:
+    async def _host(self, node: str, work: asyncio.Task[Json]) -> str:
         while (placed := self._engine.starting(node)) is None:
             if work.done():
                 raise _reason(work)
             await asyncio.sleep(_POLL)
-        host = placed["host"]
+        return str(placed["host"])
+
+    async def _converse(
+        self, by: str, node: str, host: str, work: asyncio.Task[Json], params: Json, near: Stream
+    ) -> Json:
         near.tell({"node": node, "host": host})
         await self._hub.publish("inside.run", {"node": node, "host": host, "by": by, **told(params)})
         said = {key: value for key, value in params.items() if key not in ("platform", "network")}

@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Streams into nodes: how many of them somebody gets."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from odyssey.api import inside
+from odyssey.api.roles import roles_from_documents
+from rdmp.limits import Limits
+from rdmp.rpc import RpcError
+from rdmp.tls import Caller
+
+ROLES = roles_from_documents({"shop": {"subjects": ["user/*"], "allow": [{"services": ["*"], "platforms": ["shop"]}]}})
+NODES = {f"node/shop-app-{number}": {"platform": "shop", "network": "app", "host": f"h{number}"} for number in (1, 2)}
+
+
+async def test_roles_for_one_platform_leave_streams_to_a_host_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    end = asyncio.Event()
+
+    async def lasting(*_: object) -> Mapping[str, Any]:
+        await end.wait()
+        return {}
+
+    monkeypatch.setattr(inside, "carry_out", lasting)
+    hub = Mock(limits=Limits(streams_per_peer=4))
+    streams = inside.Inside(Mock(documents=NODES), Mock(), hub, ROLES, Mock(), Mock(), Mock())
+
+    async def follow(subject: str, node: str = "shop-app-1") -> asyncio.Task[Mapping[str, Any]]:
+        role, name = subject.split("/")
+        task = asyncio.create_task(streams.stream(Caller("lab", role, name), "logs", {"node": node}, Mock()))
+        await asyncio.sleep(0)
+        return task
+
+    held = [await follow("user/bob"), await follow("user/bob"), await follow("user/bob", "shop-app-2")]
+    with pytest.raises(RpcError, match="user/bob has 2 of 4 streams to host h1"):
+        (await follow("user/bob")).result()
+    held.append(await follow("user/eve"))
+    with pytest.raises(RpcError, match="their share"):
+        (await follow("user/eve")).result()
+    held.append(await follow("operator/alice"))
+    end.set()
+    await asyncio.gather(*held)
+    await (await follow("user/bob"))
