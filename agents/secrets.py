@@ -8,11 +8,14 @@ a log line or an error, and in an environment only where a platform asks for tha
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import logging
 import os
 import shutil
 import stat
+import threading
+from collections.abc import Mapping
 from pathlib import Path
 
 from agents.files import write_once
@@ -36,6 +39,7 @@ class Secrets:
         self._source = source
         self._target = target
         self._vault = vault
+        self._placing = threading.Lock()
 
     def open(self) -> None:
         """Make sure that the target is in memory; mounts a tmpfs there if it is not. Raises SecretError."""
@@ -103,15 +107,36 @@ class Secrets:
 
         A copy that is right already stays as it is, because containers hold it bound.
         """
-        folder = self._target / spec.node
-        copies = {}
-        for name, inside in spec.secrets.items():
-            value = self._value(spec.platform, name, spec.secret_versions.get(name))
-            folder.mkdir(mode=0o700, exist_ok=True)
-            copies[inside] = folder / name
-            # The folder is closed to all on the host; in the container its user is not known here.
-            write_once(copies[inside], value, 0o444)
-        return copies
+        folder, versions = self._target / spec.node, spec.secret_versions
+        values = {folder / name: self._value(spec.platform, name, versions.get(name)) for name in spec.secrets}
+        if values:
+            with self._placing:
+                self._require_room(spec.platform, values)
+                folder.mkdir(mode=0o700, exist_ok=True)
+                (folder / f".{spec.platform}").touch()  # whose they are: the name of a node does not tell
+                for path, value in values.items():
+                    # The folder is closed to all on the host; in the container its user is not known here.
+                    write_once(path, value, 0o444)
+        return {inside: folder / name for name, inside in spec.secrets.items()}
+
+    def _require_room(self, platform: str, values: Mapping[Path, bytes]) -> None:
+        """No platform takes more than it leaves free: else one could keep the nodes of all others from starting."""
+        disk = os.statvfs(self._target)
+
+        def blocks(size: int) -> int:
+            return -(-size // disk.f_frsize)
+
+        if not (new := sum(blocks(len(value)) for path, value in values.items() if not path.exists())):
+            return
+        taken = new
+        for mark in self._target.glob(f"*/.{platform}"):
+            with contextlib.suppress(FileNotFoundError):  # its node is removed in this moment
+                taken += sum(blocks(path.stat().st_size) for path in mark.parent.iterdir())
+        if taken > disk.f_bavail - new:
+            raise SecretError(
+                f"the secrets of platform {platform} would take {taken * disk.f_frsize // 1024} KiB in {self._target},"
+                " more than stays free for others: each node has a copy, so give nodes fewer or smaller ones"
+            )
 
     def remove(self, node: str) -> None:
         """Forget the copies of a node."""

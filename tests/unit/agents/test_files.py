@@ -3,7 +3,9 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -160,6 +162,24 @@ def test_a_secret_is_copied_and_forgotten(secrets: Secrets, tmp_path: Path) -> N
     assert secrets.place(wanted)["/run/secrets/key"].read_text() == "new"
     secrets.remove("shop-app-3")
     assert list((tmp_path / "target").iterdir()) == []
+
+
+def test_the_secrets_of_one_platform_leave_room_for_others(
+    secrets: Secrets, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def small(_: Path) -> Mock:  # a tmpfs of ten pages
+        return Mock(f_frsize=4096, f_bavail=10 - 2 * len(list((tmp_path / "target").glob("*/key"))))
+
+    monkeypatch.setattr(os, "statvfs", small)
+    source = _secret(tmp_path, "key", value="x" * 4097)
+    shutil.copytree(source.parent, tmp_path / "source/shop-app")
+    first, second, third = (spec(f"shop-app-{number}", secrets={"key": "/key"}) for number in (1, 2, 3))
+    secrets.place(first)
+    secrets.place(second)
+    with pytest.raises(SecretError, match="platform shop would take 24 KiB"):
+        secrets.place(third)
+    assert secrets.place(spec("shop-app-db-1", platform="shop-app", secrets={"key": "/key"}))
+    assert secrets.place(second)  # a repair takes nothing more
 
 
 def test_a_secret_that_cannot_be_used_is_explained_without_its_value(secrets: Secrets, tmp_path: Path) -> None:
