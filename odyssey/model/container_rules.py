@@ -21,6 +21,8 @@ ARGUMENTS_LIMIT = 1 << 20
 """Bytes of a command and its environment: half of what Linux takes, for the image has an environment too."""
 FILES_LIMIT = 256 << 10
 """Bytes of all files of a network: they travel with each of its nodes."""
+_OTHER_SERVER = ("addr", "mountaddr", "mounthost", "source")
+"""Options of a mount that would lead elsewhere than `server` and `path` say (nfs(5))."""
 
 
 def container_faults(network: Network, inventory: Inventory) -> Iterator[Fault]:
@@ -29,12 +31,26 @@ def container_faults(network: Network, inventory: Inventory) -> Iterator[Fault]:
     yield from _mount_faults(network)
     yield from _file_faults(network)
     yield from _limit_faults(network)
+    yield from _nfs_faults(network, inventory)
     for part, allowed in inventory.allowed.items():
         if refused := sorted(set(network.container.get(part, ())) - allowed):
             line = json.dumps({"allow": {part: refused}})[1:-1]
             known = ", ".join(sorted(allowed)) or "nothing"
             expected = f"what the inventory allows: {known}; {line} there would allow it"
             yield fault(network_path(network.name, part), ", ".join(refused), expected)
+
+
+def _nfs_faults(network: Network, inventory: Inventory) -> Iterator[Fault]:
+    """A server knows only the host that mounts, on the management network: it cannot tell platforms apart."""
+    allowed = inventory.exports(network.platform)
+    for place, nfs in network.shared.items():
+        path, folder = network_path(network.name, "volumes", place, "nfs"), f"{nfs['server']}:{nfs['path']}"
+        if not any(_within(folder, one.rstrip("/")) and one.startswith(f"{nfs['server']}:/") for one in allowed):
+            line = json.dumps({"allow": {"nfs": {network.platform: [folder]}}})[1:-1]
+            known = ", ".join(allowed) or "nothing"
+            yield fault(path, folder, f"what the inventory allows: {known}; {line} there would allow it")
+        if any(one.partition("=")[0] in _OTHER_SERVER for one in nfs.get("options", "").split(",")):
+            yield fault(f"{path}.options", nfs["options"], f"none of {', '.join(_OTHER_SERVER)}: they name a server")
 
 
 def _start_faults(network: Network) -> Iterator[Fault]:

@@ -308,6 +308,11 @@ class Inventory:
             **{part: frozenset(named.get(part, ())) for part in ("devices", "sysctls", "ulimits")},
         }
 
+    def exports(self, platform: str) -> list[str]:
+        """The folders of NFS servers (``192.0.2.50:/export/media``) that a platform may mount."""
+        named = self.document.get("allow", {}).get("nfs", {})
+        return [*named.get(platform, ()), *named.get("*", ())]
+
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Inventory:
         """Parse a document that the schema ``inventory`` accepts."""

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from odyssey.model import Platform, Snapshot
+from odyssey.model.inventory import Inventory
 from odyssey.model.rules import change_faults, platform_faults
 from odyssey.model.service_rules import overlap
 from tests.unit.planning.worlds import Json, inventory, network, opening, platform, shop, snapshot
@@ -335,3 +336,23 @@ def test_subnets_overlap_as_the_standard_library_says(address: str) -> None:
     ]
     for one in subnets:
         assert [overlap(one, other) for other in subnets] == [one.overlaps(other) for other in subnets]
+
+
+@pytest.mark.parametrize(
+    ("nfs", "told"),
+    [
+        ({"path": "/export/shop"}, None),
+        ({"path": "/export/shop/media", "options": "nfsvers=4,clientaddr=192.0.2.11"}, None),
+        ({"path": "/public/fonts"}, None),
+        ({"path": "/export/bank"}, '"allow": {"nfs": {"shop": ["nas:/export/bank"]}}'),
+        ({"path": "/export/shop-eu"}, "what the inventory allows: nas:/export/shop, nas:/public/;"),
+        ({"path": "/export"}, "would allow it"),
+        ({"path": "/export/shop", "server": "nas2"}, "would allow it"),
+        ({"path": "/export/shop", "options": "soft,addr=192.0.2.1"}, "they name a server"),
+    ],
+)
+def test_a_platform_mounts_only_the_folders_that_the_inventory_gives_it(nfs: Json, told: str | None) -> None:
+    allow = {"nfs": {"shop": ["nas:/export/shop"], "bank": ["nas:/export/bank"], "*": ["nas:/public/"]}}
+    state = replace(snapshot(), inventory=Inventory.parse({**inventory(), "allow": allow}))
+    found = faults(platform({"a": network(1, volumes={"/m": {"nfs": {"server": "nas", **nfs}}})}, "shop"), state)
+    assert [told in one for one in found.values()] == [True] if told else not found
