@@ -108,7 +108,7 @@ class Engine:
             return call.answer
         if call.state != "running":
             self.halt.check(f"call {call.id} stays {call.state}, and nothing more was done")
-        call = replace(call, request=request)  # whoever takes it up again may have other options
+        call = replace(call, request=request, by=subject)  # whoever takes it up again may have other options
         if (stored := call.goal) is not None:
             wish = replace(wish, goal=lambda _: Goal.from_json(stored))
         try:

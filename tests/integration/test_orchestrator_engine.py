@@ -275,6 +275,18 @@ async def test_a_call_runs_although_its_caller_left_while_it_was_being_stored(wo
     await until(done)
 
 
+async def test_whoever_takes_up_the_call_of_another_is_named_in_its_records(world: World) -> None:
+    await world.apply(platform({"app": network(1)}))
+    fate, world.runner.fate = world.runner.fate, lambda _: "aborted"
+    assert (await world.call("addNode", "add", add()))["state"] == "failed"
+    world.runner.fate = fate
+    named: list[str] = []
+    world.engine.on_start.append(lambda work: named.append(work.call.by))
+    request = {"SYSServiceID": "addNode", "id": "add", "data": [{"System": add()}]}
+    assert (await world.engine.submit(request, "user/bob", _unheard))["state"] == "done"
+    assert named == ["user/bob"]
+
+
 async def test_calls_beyond_the_limit_leave_nothing(world: World) -> None:
     await world.apply(platform({"app": network(1)}))
     world.runner.may_go_on.clear()
