@@ -4,15 +4,16 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
+from itertools import zip_longest
 from typing import Any, TypeVar
 
 from odyssey.model.inventory import Inventory
 from odyssey.model.keeping import kept_site, site_name, site_text, together
 from odyssey.model.machines import PoolState
 from odyssey.model.maintenance import Maintenance
-from odyssey.model.platform import Network
+from odyssey.model.platform import Network, Platform
 from odyssey.model.quota import described
 from odyssey.model.revisions import CONTAINER
 from odyssey.model.roster import Roster
@@ -26,6 +27,10 @@ from odyssey.planning.volumes import volume_changes
 from rdmp.texts import plural
 
 T = TypeVar("T")
+TOLD = 20
+"""So many differences of an inventory are named; the rest is counted."""
+_OPENINGS = (("policy", "policy"), ("expose", "exposure"), ("reach", "reach"))
+"""The kinds of the controller's documents that let packets pass, and what people call them."""
 
 
 def difference(before: Snapshot, after: Snapshot) -> tuple[Change, ...]:
@@ -53,10 +58,26 @@ def _all(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     services = _compare("service", _services(before), _services(after), _service_text, _service_change)
     yield from (change for change in services if change.detail)
     if before.platforms != after.platforms:  # no admission has to wait for the policies of the whole cluster
-        for kind, word in (("policy", "policy"), ("expose", "exposure"), ("reach", "reach")):
-            yield from _compare(word, _intents(before, kind), _intents(after, kind), _ports_text)
+        for kind, word in _OPENINGS:
+            old, new = (_intents(one, kind, one.platforms.values()) for one in (before, after))
+            yield from _compare(word, old, new, _ports_text)
     yield from _compare("node", before.nodes, after.nodes, _node_text, _node_change)
     yield from volume_changes(before, after)
+    for name, wanted in sorted(after.wanted.items()):
+        if before.wanted.get(name) != wanted:
+            yield from (replace(one, detail=f"{one.detail}; after the update") for one in _put_off(after, wanted))
+
+
+def _put_off(snapshot: Snapshot, wanted: Platform) -> Iterator[Change]:
+    """What a document takes away once nodes are replaced: no step of its plan does that, but odysseyd afterwards."""
+    standing = snapshot.platforms[wanted.name]
+    leaving = [network for name, network in sorted(standing.networks.items()) if name not in wanted.networks]
+    for network in leaving:
+        yield Change("-", "network", network.key, _network_text((network, snapshot.networks[network.key].count)))
+    for kind, word in _OPENINGS:
+        yield from _compare(word, *(_intents(snapshot, kind, [one]) for one in (standing, wanted)), _ports_text)
+    for network in leaving:
+        yield from (Change("-", "node", node.name, _node_text(node)) for node in snapshot.nodes_of(network.key))
 
 
 def _compare(
@@ -98,21 +119,38 @@ def _inventory_text(inventory: Inventory) -> str:
 
 
 def _inventory_change(old: Inventory, new: Inventory) -> str:
-    parts = [*_entries("host", old.bare, new.bare), *_entries("pool", old.pools, new.pools)]
-    if old.document["fabric"] != new.document["fabric"]:
-        parts.append("fabric changed")
-    if old.document.get("names") != new.document.get("names"):
-        parts.append("names changed")
+    """Each value that differs: a slip of one digit in a port cuts a host or a border off."""
+    parts = [*_entries("host", old, new), *_entries("pool", old, new)]
+    for name in sorted({*old.document, *new.document} - {"hosts", "pools", "quotas", "$schema"}):
+        parts += _values(name, old.document.get(name), new.document.get(name))
     was, now = (one.document.get("quotas", {}) for one in (old, new))
     changed = (name for name in sorted({*was, *now}) if was.get(name) != now.get(name))
     parts += [f"quota of {name}: {described(now[name]) if name in now else 'removed'}" for name in changed]
-    return ", ".join(parts) or "document changed"
+    return listed(parts, TOLD) or "document changed"
 
 
-def _entries(kind: str, old: Mapping[str, T], new: Mapping[str, T]) -> Iterator[str]:
-    yield from (f"{kind} {name} added" for name in new if name not in old)
-    yield from (f"{kind} {name} removed" for name in old if name not in new)
-    yield from (f"{kind} {name} changed" for name in new if name in old and new[name] != old[name])
+def _entries(kind: str, before: Inventory, after: Inventory) -> Iterator[str]:
+    old, new = (one.document.get(f"{kind}s", {}) for one in (before, after))
+    yield from (f"{kind} {name} removed" for name in sorted(old) if name not in new)
+    yield from (f"{kind} {name} added" for name in sorted(new) if name not in old)
+    for name in sorted(old.keys() & new.keys()):
+        yield from _values(f"{kind}s.{name}", old[name], new[name])
+
+
+def _values(path: str, old: Any, new: Any) -> Iterator[str]:
+    """How two parts of documents differ; None stands for what is not there."""
+    if old == new:
+        return
+    if isinstance(old, Mapping) and isinstance(new, Mapping):
+        for name in sorted({*old, *new}):
+            yield from _values(f"{path}.{name}", old.get(name), new.get(name))
+    elif isinstance(old, list) and isinstance(new, list):
+        for index, pair in enumerate(zip_longest(old, new)):
+            yield from _values(f"{path}[{index}]", *pair)
+    elif isinstance(old, Mapping | list) or isinstance(new, Mapping | list):
+        yield f"{path} {'added' if old is None else 'removed' if new is None else 'changed'}"
+    else:
+        yield f"{path} {_value(old)} -> {_value(new)}"
 
 
 def _pools(snapshot: Snapshot) -> dict[str, PoolState]:
@@ -258,9 +296,9 @@ def _value(value: Any) -> str:
     return "none" if value is None else str(value)
 
 
-def _intents(snapshot: Snapshot, kind: str) -> dict[str, Mapping[str, Any]]:
+def _intents(snapshot: Snapshot, kind: str, platforms: Iterable[Platform]) -> dict[str, Mapping[str, Any]]:
     found: dict[str, Mapping[str, Any]] = {}
-    for platform in snapshot.platforms.values():
+    for platform in platforms:
         for key, document in intent(platform, snapshot).items():
             if key.startswith(f"{kind}/"):
                 found[_intent_name(key, document)] = document

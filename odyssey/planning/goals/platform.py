@@ -59,6 +59,7 @@ class ApplyGoal(Goal):
             leaving = [network for name, network in before.networks.items() if name not in wanted.networks]
             if rolling:
                 builder.counts |= {network.key: builder.now.networks[network.key].count for network in leaving}
+                builder.notes += [f"{one.key} is not in the document: it goes after the update" for one in leaving]
                 leaving = []
             settle(builder, [network.key for network in leaving])
             _require_settled(builder, [network.key for network in leaving])

@@ -180,3 +180,17 @@ def test_nodes_of_an_older_revision_keep_the_check_that_nobody_wrote() -> None:
     before, now = (world.state.made("shop/db", number) for number in (1, 2))
     assert before is not None and now is not None
     assert (before.health["type"], before.health["port"], now.health["type"]) == ("tcp", 5432, "http")
+
+
+def test_a_plan_tells_of_a_network_that_goes_only_after_an_update() -> None:
+    world = running()
+    document = shop()
+    del document["networks"]["db"], document["networks"]["app"]["dependsOn"]
+    document["networks"]["app"]["environment"] = {"NEW": "yes"}
+    made = world.wish(apply_platform(document))
+    assert world.state.admitted("shop/db"), "old nodes still need it"
+    assert [(one.op, one.kind, one.name) for one in made.changes if one.detail.endswith("; after the update")] == [
+        ("-", "network", "shop/db"), ("-", "policy", "shop/app -> shop/db"), ("-", "node", "shop-db-1"),
+    ]  # fmt: skip
+    assert "shop/db is not in the document: it goes after the update" in made.notes
+    assert plan(world.state, apply_platform(document).goal(world.state)).changes == ()

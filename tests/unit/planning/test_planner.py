@@ -48,6 +48,18 @@ def broad(locks: frozenset[str]) -> set[str]:
     return {name for name in locks if not name.startswith(("node/", "address/", "network-id/", "revision/"))}
 
 
+def test_the_plan_of_an_inventory_names_each_value_that_differs() -> None:
+    state = World().state.folded({"inventory": inventory()})
+    changed = inventory(4)
+    changed["hosts"]["h1"]["attachments"][0]["port"] = 9
+    changed["fabric"]["mac"] = "02:fa:00:00:00:99"
+    (change,) = plan(state, InventoryGoal(changed)).changes
+    assert change.detail.split(", ") == [
+        "host h4 added", "hosts.h1.attachments[0].port 1 -> 9",
+        f"fabric.mac {inventory()['fabric']['mac']} -> 02:fa:00:00:00:99",
+    ]  # fmt: skip
+
+
 def test_the_inventory_is_one_transaction_with_the_controller_alone() -> None:
     world = World(snapshot({}))
     made = world.wish(set_inventory(inventory()))
