@@ -52,7 +52,7 @@ def _serves(outlook: Outlook, node: NodeState) -> bool:
 
 
 def awaited(outlook: Outlook, network: Network) -> str | None:
-    """Why the rollout of a network has to wait for another one that it needs; None if it has not.
+    """Why the rollout of a network has to wait for another one that it needs, or a user; None if it has not.
 
     New nodes have to prove themselves beside what they will work with, and a network that is away for a moment, as one
     with volumes is, must not make others look bad.
@@ -65,7 +65,24 @@ def awaited(outlook: Outlook, network: Network) -> str | None:
         if rollout.moving and not undone:  # an undo that waits for a host alone may last
             return f"{key} is updated first"
     needed = missing(outlook, network)
-    return f"no node of {needed} has served for long enough, which it needs" if needed is not None else None
+    if needed is not None:
+        return f"no node of {needed} has served for long enough, which it needs"
+    return _untold(outlook, network)
+
+
+def _untold(outlook: Outlook, network: Network) -> str | None:
+    """A user that serves on without its agent: it knows only the old nodes, and would be left with none.
+
+    Service addresses and the addresses of nodes with a volume outlast an update.
+    """
+    state = outlook.state
+    if network.service is not None or network.stateful:
+        return None
+    for key in sorted(state.dependents(network.key)):
+        for user in state.admitted(key):
+            if not any(user.host in hosts for hosts in (state.present, state.cut, outlook.lost)):
+                return f"{user.name} cannot be told of new nodes until the agent of {user.host} is back"
+    return None
 
 
 def held_back(outlook: Outlook, network: Network) -> str | None:
@@ -92,7 +109,9 @@ def stuck(outlook: Outlook, network: Network) -> str | None:
         coming = state.networks[network.key].returning.keys() - there
         for name, host in state.networks[network.key].homes.items():
             if name in coming and host not in state.present:
-                return f"{name} waits for {host}, where the data is, and which is not connected"
+                known = state.inventory is not None and host in state.inventory.hosts
+                lacks = "connected" if known else "in the inventory"
+                return f"{name} waits for {host}, where the data is, and which is not {lacks}"
             if name in coming and state.use(host).stops:
                 return f"{name} waits for {host}, where the data is: it is {state.use(host).text}"
         for node in nodes:

@@ -100,7 +100,8 @@ def common_cause(outlook: Outlook, network: Network) -> str | None:
     """Why the trouble of a network's nodes is likely none of their own, so that others would have it too."""
     state = outlook.state
     nodes = state.admitted(network.key)
-    sick = [node for node in nodes if ails(outlook, node)]
+    # Their checks are not in step: when the first has failed often enough, the others have only begun to.
+    sick = [node for node in nodes if ails(outlook, node) or outlook.sees(node).failures]
     if len(sick) > 1 and 2 * len(sick) > len(nodes):
         return f"{len(sick)} of {len(nodes)} nodes of {network.key} are ill at once"
     if (needed := missing(outlook, network)) is not None:

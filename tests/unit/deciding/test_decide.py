@@ -189,6 +189,33 @@ def test_nobody_is_replaced_for_what_is_none_of_its_faults(cluster: Cluster) -> 
     assert decide(cluster.look()).goals == (), "most are ill at once"
 
 
+def test_the_first_to_fall_ill_stays_while_the_others_begin_to_fail_too(cluster: Cluster) -> None:
+    cluster.seen["shop-app-1"] = NodeSeen(healthy=False, failures=3, reason="no answer")
+    cluster.seen["shop-app-2"] = NodeSeen(healthy=False, failures=2, reason="no answer")
+    assert decide(cluster.look()).goals == ()
+    del cluster.seen["shop-app-2"]
+    assert isinstance(decide(cluster.look()).goals[0].goal, WithdrawGoal)
+
+
+def test_an_update_waits_for_a_user_that_cannot_be_told_of_new_nodes() -> None:
+    lb = {"lb": network(3, count=1, dependsOn={"app": opening(8080)})}
+    cluster = Cluster(running(platform(shop()["networks"] | lb)))
+    world = cluster.world
+    world.wish(apply_platform(platform(shop(environment={"NEW": "yes"})["networks"] | lb)))
+    user, present = world.state.admitted("shop/lb")[0], world.state.present
+    old = {node.name for node in world.state.admitted("shop/app")}
+    world.state = replace(world.state, present=present - {user.host})
+    for _ in range(20):
+        cluster.now += 1
+        cluster.step()
+    assert old <= {node.name for node in world.state.admitted("shop/app")}
+    decided = decide(cluster.look())
+    assert f"{user.name} cannot be told" in decided.waits["shop/app"] and "shop/app" in decided.held
+    world.state = replace(world.state, present=present)
+    cluster.settle()
+    assert cluster.revisions() == {2}
+
+
 def test_a_new_image_is_the_way_out_where_most_nodes_are_ill(cluster: Cluster) -> None:
     ill = NodeSeen(healthy=False, failures=9, reason="no answer")
     cluster.seen = {node.name: ill for node in cluster.world.state.admitted("shop/app")}
