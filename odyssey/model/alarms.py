@@ -48,8 +48,8 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
     """Everything that is wrong, with odysseyd's `own`, worst first; what follows from another is counted there."""
     sources: tuple[Source, ...] = (
         _fenced, _twins, fabric_alarms.controllers, place_alarms.places, fabric_alarms.switches, _frozen, _hosts,
-        _drains, _networks, _rollouts, _unkept, fabric_alarms.cables, fabric_alarms.ports, _transactions, _netconf,
-        _certificates, _disks, machine_alarms.hypervisors,
+        _drains, _networks, _rollouts, _unkept, fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders,
+        _transactions, _netconf, _certificates, _disks, machine_alarms.hypervisors,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}
@@ -315,7 +315,8 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     phases = [node["phase"] for node in sight.nodes_of(key)]
     remedy = f"odysseyd starts them by itself; odysseyctl rollout status {key} shows how far it is"
     if "where the data is" in why or "--new-volume" in why:
-        remedy = "bring that host back (odysseyctl host ls; host uncordon); if the data is given up: "
+        way = "inventory apply FILE that names it" if "not in the inventory" in why else "host ls; host uncordon"
+        remedy = f"bring that host back (odysseyctl {way}); if the data is given up: "
         remedy += "odysseyctl platform apply FILE --new-volume"
     elif why.startswith(IN_WORK):
         remedy = "wait for it; docs/operations.md tells what to do about a command that does not end"

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from odyssey.model.alarm import Alarm, Severity
-from odyssey.model.naming import CONTROLLER, is_controller
+from odyssey.model.naming import CONTROLLER, is_controller, maintenance_document
 from odyssey.model.place_alarms import resting
 from odyssey.model.sight import Json, Sight, Silence, because, port_subject, shortened
 from rdmp.texts import named, plural
@@ -111,6 +111,17 @@ def ports(sight: Sight) -> Iterator[Alarm]:
             "look at the cable and at what is at both of its ends" if port.get("exists", True) else _NO_PORT,
             affects=(port_subject(attached["name"], far),) if far else (),
         )  # fmt: skip
+
+
+def borders(sight: Sight) -> Iterator[Alarm]:
+    """Borders whose ports are all on switches in maintenance. One that rests with its rack or site is no fault."""
+    for name, border in sight.inventory["fabric"].get("borders", {}).items():
+        on = sorted({port["switch"] for port in border["ports"]})
+        own = [one for one in on if not sight.documents.get(maintenance_document(one), {}).get("place")]
+        if own and sight.unused.issuperset(on):
+            text = f"nothing passes the border {name}: it hangs only on {named(on)}, out of use"
+            remedy = f"odysseyctl switch maintenance {own[0]} off, or cable the border to another switch"
+            yield Alarm(Severity.CRITICAL, f"border/{name}", text, remedy)
 
 
 def _without(sight: Sight, attached: Json, *, cut: bool) -> str:

@@ -209,6 +209,14 @@ def test_what_a_transaction_is_changing_is_no_fault() -> None:
     assert alarms_of(sight(documents=fewer, held=frozenset({"network/shop/app"}))) == ()
 
 
+def test_data_on_a_host_that_left_the_inventory_comes_back_by_the_inventory() -> None:
+    state = documents()
+    del state["node/shop-db-1"]
+    why = "shop-db-1 waits for h9, where the data is, and which is not in the inventory"
+    remedy = one(sight(documents=state, waits={"shop/db": why})).remedy
+    assert "inventory apply" in remedy and "uncordon" not in remedy
+
+
 def test_fewer_standby_nodes_than_wanted() -> None:
     changed = documents()
     changed["platform/shop"]["networks"]["lb"]["scale"] = {"standby": 1}
@@ -276,6 +284,14 @@ def test_a_switch_in_maintenance_is_no_alarm() -> None:
         assert alarms_of(sight(fabric=samples.report(changed, down=down, away=("sw2",)))) == ()
     hung = [{"at": "sw1:101", "state": "dead", "expected": "sw2:101", "text": "sw1:101 hears nothing"}]
     assert alarms_of(sight(fabric=samples.report(changed, away=("sw2",)), cables=hung)) == ()
+
+
+def test_a_border_that_hangs_only_on_a_switch_in_maintenance_is_cut() -> None:
+    changed = samples.shop()
+    changed["inventory"]["fabric"]["switches"]["sw1"]["maintenance"] = True
+    found = one(sight(fabric=samples.report(changed)))
+    assert (found.severity, found.subject) == (Severity.CRITICAL, "border/edge")
+    assert found.remedy.startswith("odysseyctl switch maintenance sw1 off")
 
 
 def test_drift_and_a_full_table_are_minor() -> None:
