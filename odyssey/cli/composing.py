@@ -15,7 +15,7 @@ from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.sealing import LARGEST, checked, give
 from odyssey.cli.submit import CallOptions, require_done
 from odyssey.cli.text import document_text
-from odyssey.compose import ComposeError, Imported, Options, Project, exposed, imported, read, usual_files
+from odyssey.compose import ComposeError, Imported, Options, Project, declared, exposed, imported, read, usual_files
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +43,11 @@ def carry_over(app: App, wanted: Wanted) -> None:
         project = read(files, look, environment, wanted.profiles, wanted.name)
         to = wanted.to or f"{project.name}.json"
         border = wanted.border or _only_border(app, project)
-        images = _images(app, wanted.images) if wanted.images else {}
-        options = Options(border, wanted.reaches, images, "" if to == "-" else to, wanted.secrets, wanted.everybody)
+        images = _images(app, wanted.images) if wanted.images else []
+        options = Options(
+            border, wanted.reaches, exposed(images), "" if to == "-" else to, wanted.secrets, wanted.everybody,
+            declared(images),
+        )  # fmt: skip
         made = imported(project, look, options)
     except ComposeError as error:
         raise Failure("\n  ".join(["the import is refused:", *str(error).splitlines()]), Exit.REFUSED) from error
@@ -103,10 +106,10 @@ def _only_border(app: App, project: Project) -> str | None:
     return next(iter(borders), None)
 
 
-def _images(app: App, file: str) -> dict[str, tuple[str, ...]]:
+def _images(app: App, file: str) -> list[dict[str, Any]]:
     from odyssey.cli.documents import read_json
 
     found: Any = read_json(app, file)
     if not isinstance(found, list) or not all(isinstance(image, dict) for image in found):
         raise Failure(f"{file} is not what docker image inspect prints: a list of images", Exit.REFUSED)
-    return exposed(found)
+    return found

@@ -16,6 +16,7 @@ from odyssey.compose.finish import checked, memory, outbound, renamed
 from odyssey.compose.health import awaited
 from odyssey.compose.jobs import give_jobs
 from odyssey.compose.keys import convert
+from odyssey.compose.mounts import of_image
 from odyssey.compose.project import Project
 from odyssey.compose.report import Kind, Note, Report
 from odyssey.compose.talks import PORTS_LIMIT, Talks, decide, stores
@@ -53,6 +54,7 @@ def imported(project: Project, look: Look, options: Options) -> Imported:
     _depend(drafts, talks)
     for draft in drafts.values():
         memory(draft)
+        of_image(draft)
         renamed(draft, drafts.values())
         checked(draft, talks)
         outbound(draft)

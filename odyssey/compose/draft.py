@@ -35,6 +35,8 @@ class Options:
     """Whether secrets get their values with the import, where the compose files tell them."""
     everybody: bool = False
     """Whether all that Compose leaves open stays open."""
+    volumes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """By image the paths that it declares as volumes."""
 
 
 @dataclass

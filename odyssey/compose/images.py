@@ -69,12 +69,40 @@ _KNOWN: Mapping[str, Known] = {
 }
 
 
+_KEEPS: Mapping[str, str] = {
+    # PostgreSQL 18 has its data below this folder, and refuses a volume at the `data` of earlier releases.
+    **dict.fromkeys(("postgres", "postgis", "pgvector"), "/var/lib/postgresql"),
+    **dict.fromkeys(("mysql", "mysql-server", "mariadb", "percona"), "/var/lib/mysql"),
+    **dict.fromkeys(("wordpress", "nextcloud", "joomla", "matomo"), "/var/www/html"),
+    **dict.fromkeys(("gitea", "minio", "neo4j"), "/data"),
+    "mongo": "/data/db",
+    "cassandra": "/var/lib/cassandra",
+    "clickhouse-server": "/var/lib/clickhouse",
+    "couchdb": "/opt/couchdb/data",
+    "ghost": "/var/lib/ghost/content",
+    "jenkins": "/var/jenkins_home",
+    "prometheus": "/prometheus",
+    "rabbitmq": "/var/lib/rabbitmq",
+    "registry": "/var/lib/registry",
+}
+"""Where images keep data that nobody can make again, by a `VOLUME` of their own."""
+
+
 def exposed(inspected: Sequence[Mapping[str, Any]]) -> dict[str, tuple[str, ...]]:
     """By image the ports that it exposes (``80/tcp``), from what ``docker image inspect`` prints."""
+    return _by_image(inspected, "ExposedPorts")
+
+
+def declared(inspected: Sequence[Mapping[str, Any]]) -> dict[str, tuple[str, ...]]:
+    """By image the paths of its `VOLUME`s, from the same."""
+    return _by_image(inspected, "Volumes")
+
+
+def _by_image(inspected: Sequence[Mapping[str, Any]], key: str) -> dict[str, tuple[str, ...]]:
     found: dict[str, tuple[str, ...]] = {}
     for image in inspected:
-        ports = tuple((image.get("Config") or {}).get("ExposedPorts") or ())
-        found |= dict.fromkeys((*(image.get("RepoTags") or ()), *(image.get("RepoDigests") or ())), ports)
+        said = tuple((image.get("Config") or {}).get(key) or ())
+        found |= dict.fromkeys((*(image.get("RepoTags") or ()), *(image.get("RepoDigests") or ())), said)
     return found
 
 
@@ -85,10 +113,18 @@ def full(image: str) -> str:
 
 def known(image: str) -> Known | None:
     """What is known of an image, by the last part of its name; what is called ``server`` is Microsoft's alone."""
-    repository = re.sub(r"(@.*|:[^/]*)$", "", image)
-    name = repository.rpartition("/")[2]
-    if name == "server" and "mssql" not in repository:
+    name = _name(image)
+    if name == "server" and "mssql" not in image:
         return None
     if name == "php":
         return Known((80,)) if "apache" in image else Known((9000,))
     return _KNOWN.get(name)
+
+
+def keeps(image: str) -> tuple[str, ...]:
+    """Where an image is known to keep data."""
+    return (_KEEPS[_name(image)],) if _name(image) in _KEEPS else ()
+
+
+def _name(image: str) -> str:
+    return re.sub(r"(@.*|:[^/]*)$", "", image).rpartition("/")[2]

@@ -11,6 +11,7 @@ from typing import Any
 from odyssey.compose import shapes
 from odyssey.compose.draft import Draft, Json, tidy
 from odyssey.compose.files import File, Folder
+from odyssey.compose.images import full, keeps
 from odyssey.compose.ports import dockerfile
 
 FILES_LIMIT, BYTES_LIMIT = 64, 256 << 10
@@ -90,6 +91,22 @@ def _volume(draft: Draft, mount: Json) -> None:
         draft.changed("volumes", f"{name}: a volume of the node on its host, without driver and driver_opts")
     else:
         draft.taken("volumes")
+
+
+def of_image(draft: Draft) -> None:
+    """The `VOLUME`s of the image. Compose hands them to the next container; here only those of the document last."""
+    built = dockerfile(draft)
+    ground = built.image if built is not None else draft.service.get("image", "")
+    sure = draft.options.volumes.get(full(draft.document.get("image", "")))
+    mounted = [*(one["target"] for one in draft.service.get("volumes", ())), *draft.document.get("tmpfs", ())]
+    lasting = [*draft.document.get("volumes", ()), *draft.document.get("tmpfs", ())]
+    for path in map(posixpath.normpath, keeps(ground) if sure is None else sure):
+        # What is known of an image gives way to a file that puts the data near by.
+        near = sure is None and any(_within(one, path) or _within(path, one) for one in lasting)
+        if path not in mounted and not near:
+            _own(draft, path, {})
+            note = draft.guessed if sure is None else draft.changed
+            note("image", f"keeps data in {path}: a volume of the node, so that an update does not leave it behind")
 
 
 def _own(draft: Draft, target: str, what: Json) -> None:

@@ -175,7 +175,10 @@ def volume_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
         network = after.network(key)
         if network is not None and (paths := uncovered(network, before)):
             image = f"the image of {key} declares {', '.join(paths)}, which no volume of its document covers"
-            yield f"{image}: what a node writes there stays on the host where it ran"
+            if network.own_paths:
+                yield f"{image}: what a node writes there stays on the host where it ran"
+            else:
+                yield f'{image}: after an update or a repair new nodes begin without that data; name it in "volumes"'
 
 
 def _left_behind(

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import schemas
-from odyssey.compose import ComposeError, Kind, Options, checking, exposed
+from odyssey.compose import ComposeError, Kind, Options, checking, declared, exposed
 from odyssey.compose.deploy import DEPLOY
 from odyssey.compose.images import known
 from odyssey.compose.keys import KEYS
@@ -229,6 +229,18 @@ def test_files_have_a_limit_and_a_volume_for_two_is_told() -> None:
     assert "256 KiB together" in told(text, Kind.IMPOSSIBLE, a=big, b=big)
     shared = "volumes: {d: }\nservices:\n  a: {image: a, volumes: ['d:/d']}\n  b: {image: b, volumes: ['d:/d']}"
     assert "one volume for a and b" in made(shared).report.of(Kind.IMPOSSIBLE)[0].text
+
+
+def test_what_an_image_keeps_in_a_volume_of_its_own_outlives_an_update() -> None:
+    def kept(said: str, options: Options | None = None) -> list[str]:
+        return list(networks(f"services: {{a: {{{said}}}}}", options)["a"].get("volumes", ()))
+
+    assert kept("image: 'wordpress:6'") == ["/var/www/html"]
+    assert kept("image: postgres, volumes: [/var/lib/postgresql/data]") == ["/var/lib/postgresql/data"]
+    assert kept("image: mysql, tmpfs: /var/lib/mysql") == []
+    told = declared([{"RepoTags": ["mine:latest"], "Config": {"Volumes": {"/state/": {}}}}, {"RepoTags": ["mysql:8"]}])
+    assert kept("image: mine", Options(volumes=told)) == ["/state"]
+    assert kept("image: 'mysql:8'", Options(volumes=told)) == []
 
 
 def test_configs_and_secrets() -> None:

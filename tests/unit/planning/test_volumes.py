@@ -191,7 +191,8 @@ def test_what_an_image_declares_is_told_and_found_again_where_all_hosts_are_equa
     assert made.notes[0].startswith("the image of shop/db declares /var/lib, which no volume of its document covers")
     stateless = platform({"db": network(3)})
     after = World(state)
-    assert "declares /data, /var/lib," in after.wish(apply_platform(stateless)).notes[0]
+    note = after.wish(apply_platform(stateless)).notes[0]
+    assert "declares /data, /var/lib," in note and "after an update or a repair new nodes begin without" in note
     assert after.state.nodes["shop-db-1"].host == "h2"
 
 
