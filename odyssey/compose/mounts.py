@@ -80,17 +80,26 @@ def _volume(draft: Draft, mount: Json) -> None:
         draft.changed("volumes", f"{target}: needless, as no folder is bound over what the image has there")
         return
     _own(draft, target, {})
-    others = [
-        other for other, service in draft.project.services.items()
-        if other != draft.name and any(name and one.get("source") == name for one in service.get("volumes", ()))
-    ]  # fmt: skip
-    if others:
-        text = f"{name}: one volume for {draft.name} and {', '.join(others)}; each has its own, unless it is by NFS"
-        draft.impossible("volumes", f'{text}: "{target}": {{"nfs": {{"server": ADDRESS, "path": PATH}}}}')
-    elif options or declared.get("driver", "local") != "local":
+    if _shared(draft, name):
+        return
+    if options or declared.get("driver", "local") != "local":
         draft.changed("volumes", f"{name}: a volume of the node on its host, without driver and driver_opts")
     else:
         draft.taken("volumes")
+
+
+def _shared(draft: Draft, source: str | None) -> bool:
+    """Whether several services have this volume or folder, which is told then: in the same words for each."""
+    users = [
+        name for name, service in draft.project.services.items()
+        if any(source and one.get("source") == source for one in service.get("volumes", ()))
+    ]  # fmt: skip
+    if len(users) > 1:
+        text = f"{source}: one volume for {', '.join(users[:-1])} and {users[-1]}; here each has its own"
+        draft.impossible("volumes", text)
+        nfs = '{"nfs": {"server": ADDRESS, "path": PATH}}'
+        draft.steps.append(f"No service sees what another one writes into {source}; if it has to, say {nfs} for it")
+    return len(users) > 1
 
 
 def of_image(draft: Draft) -> None:
@@ -126,6 +135,7 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
         draft.changed("volumes", text)
     elif found is None or _empty(found):
         _own(draft, target, {})
+        _shared(draft, source)
         if found is None:
             draft.guessed("volumes", f"{source} is not there: an empty volume of the node at {target}")
         else:
@@ -136,11 +146,15 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
             draft.impossible("volumes", text)
             return
         _own(draft, target, {})
+        _shared(draft, source)
         draft.changed("volumes", f"{source}: a volume of the node at {target}, which begins empty: copy what it needs")
     else:
         join = posixpath.join
         inner = {join(target, name): (join(source, name), file) for name, file in found.files.items()}
         _files(draft, inner, mount)
+        if not mount.get("read_only"):
+            text = f"{source} is only read: what a node adds to {target} is lost with the node. If it writes there, say"
+            draft.guessed("volumes", f'{text} "volumes": {{"{target}": {{}}}} in place of these files')
 
 
 def _advice(source: str) -> str:

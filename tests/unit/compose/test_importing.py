@@ -231,6 +231,15 @@ def test_files_have_a_limit_and_a_volume_for_two_is_told() -> None:
     assert "one volume for a and b" in made(shared).report.of(Kind.IMPOSSIBLE)[0].text
 
 
+def test_a_bound_folder_is_told_where_it_is_shared_or_loses_what_is_written() -> None:
+    both = "services:\n  a: {image: a, volumes: ['./up:/a']}\n  b: {image: b, volumes: ['./up:/b']}"
+    lines = made(both).report.lines()
+    assert sum("up: one volume for a and b" in line for line in lines) == 1
+    assert sum("what another one writes into up" in line for line in lines) == 1
+    assert "adds to /pictures is lost" in told("volumes: ['./up:/pictures']", Kind.GUESSED, up__a_jpg="x")
+    assert "is lost" not in told("volumes: ['./up:/pictures:ro']", Kind.GUESSED, up__a_jpg="x")
+
+
 def test_what_an_image_keeps_in_a_volume_of_its_own_outlives_an_update() -> None:
     def kept(said: str, options: Options | None = None) -> list[str]:
         return list(networks(f"services: {{a: {{{said}}}}}", options)["a"].get("volumes", ()))
