@@ -31,6 +31,7 @@ class Wanted:
     reaches: str | None
     secrets: bool
     images: str | None
+    registry: str | None
     everybody: bool
 
 
@@ -46,7 +47,7 @@ def carry_over(app: App, wanted: Wanted) -> None:
         images = _images(app, wanted.images) if wanted.images else []
         options = Options(
             border, wanted.reaches, exposed(images), "" if to == "-" else to, wanted.secrets, wanted.everybody,
-            declared(images),
+            declared(images), wanted.registry,
         )  # fmt: skip
         made = imported(project, look, options)
     except ComposeError as error:

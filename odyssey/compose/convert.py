@@ -12,8 +12,9 @@ import schemas
 from odyssey.compose.draft import Draft, Json, Options, tidy
 from odyssey.compose.errors import ComposeError
 from odyssey.compose.files import Look
-from odyssey.compose.finish import checked, memory, outbound, renamed
+from odyssey.compose.finish import checked, memory, outbound, pulled, renamed
 from odyssey.compose.health import awaited
+from odyssey.compose.images import full
 from odyssey.compose.jobs import give_jobs
 from odyssey.compose.keys import convert
 from odyssey.compose.mounts import of_image
@@ -58,6 +59,7 @@ def imported(project: Project, look: Look, options: Options) -> Imported:
         renamed(draft, drafts.values())
         checked(draft, talks)
         outbound(draft)
+    pulled(drafts.values(), {full(draft.built) for draft in (*drafts.values(), *jobs.values())})
     networks = {draft.network: _sorted(draft.document) for draft in drafts.values()}
     document = {"platform": tidy(project.name), "networks": networks}
     _refused(document, drafts)

@@ -37,6 +37,8 @@ class Options:
     """Whether all that Compose leaves open stays open."""
     volumes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """By image the paths that it declares as volumes."""
+    registry: str | None = None
+    """Where images come from whose names tell no registry."""
 
 
 @dataclass

@@ -4,13 +4,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from odyssey.compose.draft import Draft
 from odyssey.compose.health import usual
-from odyssey.compose.images import MEMORY, known
+from odyssey.compose.images import MEMORY, full, known
 from odyssey.compose.ports import dockerfile
 from odyssey.compose.talks import SCHEMES, Talks, host_pattern, mentions, names_of
+from odyssey.planning.images import registry_of
 
 _WEB = (80, 443)
 """TCP ports that `--reaches` opens in any case."""
@@ -73,6 +74,20 @@ def renamed(draft: Draft, others: Iterable[Draft]) -> None:
                     draft.changed("command", text)
                 else:
                     draft.impossible("volumes", f"{text}; {where} has to say so")
+
+
+def pulled(drafts: Iterable[Draft], built: Collection[str]) -> None:
+    """Docker asks Docker Hub for a name without a registry; a host here asks nobody. What is `built` is loaded."""
+    images = ((draft, draft.document.get("image", "")) for draft in drafts)
+    short = [(draft, image) for draft, image in images if full(image) not in built and registry_of(image) is None]
+    names = ", ".join(sorted({image for _, image in short}))
+    for draft, image in short:
+        if draft.options.registry is None:
+            text = f"No host pulls an image whose name tells no registry ({names}): import again with --force "
+            draft.steps.append(f"{text}--registry docker.io, or docker save IMAGE | odysseyctl image load -")
+        else:
+            draft.document["image"] = f"{draft.options.registry}/{'' if '/' in image else 'library/'}{image}"
+            draft.changed("image", f"comes from {draft.options.registry}")
 
 
 def outbound(draft: Draft) -> None:

@@ -110,7 +110,8 @@ def resolve_image(network: Network, snapshot: Snapshot) -> Image:
         return Image(network.image, running, holders, pullable, is_shared(holders, snapshot), named)
     path = network_path(network.name, "image")
     if not known:
-        expected = "an image that a connected host has (odysseyctl image load), or a registry"
+        hub = f"docker.io/{network.image} for Docker Hub"
+        expected = f"an image that a connected host has (odysseyctl image load), or one with its registry: {hub}"
         raise PlanRefused(fault(path, network.image, expected))
     others = ", ".join(f"{host}: {image}" for host, image in known.items())
     raise PlanRefused(fault(path, network.image, f"the image {running} that its nodes run; hosts have {others}"))

@@ -64,6 +64,7 @@ def plan(app: App, /, file: str, **options: Any) -> None:
 @click.option("--reaches", metavar="BORDER", help="Let every network open connections to the web behind this border.")
 @click.option("--secrets", is_flag=True, help="Set the secrets, too, whose values the compose files tell.")
 @click.option("--images", metavar="FILE", help="What `docker image inspect` prints: ports and volumes.")
+@click.option("--registry", metavar="HOST", help="Where images come from that name none: docker.io, or a mirror of it.")
 @click.option("--all-talk", "everybody", is_flag=True, help="Leave open whatever Compose leaves open.")
 def import_(app: App, /, **options: Any) -> None:
     """Write a platform document for compose FILES, and tell what became of each key.

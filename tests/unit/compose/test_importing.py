@@ -406,6 +406,13 @@ def test_images_are_known_by_the_last_part_of_their_name() -> None:
     assert known("me/server") is None and known("example.org:5000/mine") is None
 
 
+def test_images_without_a_registry_are_told_or_get_one() -> None:
+    text = "services: {a: {image: 'redis:7'}, b: {image: ghcr.io/x/b}, c: {build: c, image: mine}, d: {image: mine}}"
+    assert any("no registry (redis:7)" in step for step in made(text).report.steps)
+    found = networks(text, Options(registry="docker.io"))
+    assert [one["image"] for one in found.values()] == ["docker.io/library/redis:7", "ghcr.io/x/b", "mine", "mine"]
+
+
 def test_what_is_made_fits_the_schema_and_plans() -> None:
     document = made(SHOP).document
     schemas.check("platform", document)

@@ -225,6 +225,11 @@ def test_one_host_that_hands_an_image_over_is_enough() -> None:
     assert made.notes == ()
 
 
+def test_the_refusal_of_an_image_tells_its_name_at_docker_hub() -> None:
+    with pytest.raises(PlanRefused, match=r"docker\.io/postgres:16 for Docker Hub"):
+        apply(one(count=1, image="postgres:16"))
+
+
 def test_an_image_of_a_registry_may_be_pulled() -> None:
     document = one(count=3, image="registry.example.org/demo:1")
     state = apply(document)
