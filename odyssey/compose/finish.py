@@ -10,7 +10,7 @@ from odyssey.compose.draft import Draft
 from odyssey.compose.health import usual
 from odyssey.compose.images import MEMORY, full, known
 from odyssey.compose.ports import dockerfile
-from odyssey.compose.talks import SCHEMES, Talks, host_pattern, mentions, names_of
+from odyssey.compose.talks import SCHEMES, Talks, host_pattern, mentions, names_of, stores
 from odyssey.planning.images import registry_of
 
 _WEB = (80, 443)
@@ -45,8 +45,20 @@ def checked(draft: Draft, talks: Talks) -> None:
     used = "exposedTo" in draft.document or any(server == draft.name for _, server in talks.talks)
     if used:
         draft.document.setdefault("service", {})
-    if "health" not in draft.document and port is not None and used:
+    if "health" in draft.document or port is None or not used:
+        return
+    if ports.inherited and _runs_another(draft, port):
+        draft.document["health"] = {"type": "process"}
+        text = f"its own command may not listen on port {port} of the image: healthy while it runs. If it does, say"
+        draft.guessed("healthcheck", f"{text} expose: [{port}]")
+    else:
         draft.document["health"] = usual(port)
+
+
+def _runs_another(draft: Draft, port: int) -> bool:
+    """Whether a service may run something else than the server of its image, as workers and cron do."""
+    words = [*draft.document.get("entrypoint", ()), *draft.document.get("command", ())]
+    return bool(words) and not (words[0].startswith("-") or stores(draft) or str(port) in " ".join(words))
 
 
 def renamed(draft: Draft, others: Iterable[Draft]) -> None:

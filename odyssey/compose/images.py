@@ -118,6 +118,8 @@ def known(image: str) -> Known | None:
         return None
     if name == "php":
         return Known((80,)) if "apache" in image else Known((9000,))
+    if re.search(r":[^/]*\bfpm\b[^/]*$", image):
+        return Known((9000,))
     return _KNOWN.get(name)
 
 

@@ -28,6 +28,8 @@ class Ports:
     ports: tuple[str, ...] = ()
     source: str = ""
     guessed: bool = False
+    inherited: bool = False
+    """Whether only the image tells them: they are those of the program that it starts by itself."""
 
     def first_tcp(self) -> int | None:
         """The port that is likely to answer when the service does."""
@@ -51,16 +53,17 @@ def ports_of(draft: Draft, named: Sequence[str]) -> Ports:
         return Ports(tuple(dict.fromkeys((*said, *named))), "the compose file")
     image = full(draft.document.get("image", ""))
     if found := draft.options.images.get(image):
-        return Ports(found, f"the image {image}")
+        return Ports(found, f"the image {image}", inherited=True)
     built = dockerfile(draft)
     if built is not None and built.ports:
-        return Ports(built.ports, "EXPOSE in its Dockerfile")
+        return Ports(built.ports, "EXPOSE in its Dockerfile", inherited=True)
     for source, ports in _hints(draft):
         if ports:
             return Ports(tuple(dict.fromkeys(f"{port}/tcp" for port in ports)), source, guessed=True)
     ground = built.image if built is not None else service.get("image", "")
     if (facts := known(ground)) is not None:
-        return Ports(tuple(f"{port}/tcp" for port in facts.ports), f"what is known of {ground}", guessed=True)
+        usual = tuple(f"{port}/tcp" for port in facts.ports)
+        return Ports(usual, f"what is known of {ground}", guessed=True, inherited=True)
     return Ports()
 
 

@@ -370,6 +370,22 @@ def test_the_check_of_the_image_counts_where_the_file_relies_on_it(condition: st
     assert networks(f"services:\n  {web}\n  app: {{image: app, expose: [80], {said}}}")["app"]["health"]["type"] == kind
 
 
+@pytest.mark.parametrize(
+    ("said", "port"),
+    [
+        ("image: 'nextcloud:fpm-alpine'", 9000),
+        ("image: nextcloud, entrypoint: /cron.sh", None),
+        ("build: app, command: celery worker", None),
+        ("build: app, command: 'serve --bind :8000'", 8000),
+        ("image: prom/prometheus, command: --log.level=warn", 9090),
+        ("image: redis, command: redis-server --save 1 1", 6379),
+    ],
+)
+def test_another_program_of_an_image_need_not_listen_on_its_port(said: str, port: int | None) -> None:
+    text = f"services: {{web: {{image: web, ports: [80]}}, other: {{{said}}}}}"
+    assert networks(text, app__Dockerfile="FROM x\nEXPOSE 8000")["other"]["health"].get("port") == port
+
+
 def test_a_job_that_others_wait_for_is_a_task_of_theirs() -> None:
     text = (
         "services:\n  app: {image: app, depends_on: {job: {condition: service_completed_successfully}}}\n"
