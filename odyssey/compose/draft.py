@@ -94,7 +94,7 @@ class Draft:
 def tidy(name: str, taken: Collection[str] = ()) -> str:
     """`name` as networks, platforms and secrets may be called, and none of `taken`."""
     base = re.sub(r"[^a-z0-9-]+", "-", name.lower()).strip("-")
-    base = (base if base[:1].isalpha() else f"n{base}")[:NAME_LIMIT]
+    base = (base if base[:1].isalpha() else f"n{base}")[:NAME_LIMIT].rstrip("-")
     found, number = base, 2
     while found in taken:
         ending = f"-{number}"

@@ -45,6 +45,7 @@ def checked(draft: Draft, talks: Talks) -> None:
     used = "exposedTo" in draft.document or any(server == draft.name for _, server in talks.talks)
     if used:
         draft.document.setdefault("service", {})
+        _called(draft)
     if "health" in draft.document or port is None or not used:
         return
     if ports.inherited and _runs_another(draft, port):
@@ -53,6 +54,15 @@ def checked(draft: Draft, talks: Talks) -> None:
         draft.guessed("healthcheck", f"{text} expose: [{port}]")
     else:
         draft.document["health"] = usual(port)
+
+
+def _called(draft: Draft) -> None:
+    """Names that others may have in their images, where no import can write them anew."""
+    networks = filter(None, draft.service.get("networks", {}).values())
+    aliases = (alias for said in networks for alias in said.get("aliases", ()))
+    if lost := [name for name in dict.fromkeys((draft.name, *aliases)) if name.lower() != draft.network]:
+        text = f"others find it as {draft.network}, and not as {', '.join(lost)}"
+        draft.guessed("networks", f"{text}; where an image has that name by default, tell it the new one")
 
 
 def _runs_another(draft: Draft, port: int) -> bool:
