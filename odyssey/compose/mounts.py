@@ -23,6 +23,8 @@ _SYSTEM = (
 """What belongs to the machine: another host has another one."""
 _DATA = re.compile(r"/var/(lib|opt|log|spool)/|/(data|db|database|storage|uploads?|backups?|logs?|cache|media)(/|$)")
 """Paths under which programs write."""
+_ALWAYS = ("rw", "noexec", "nosuid", "nodev", "relatime")
+"""How the engine mounts every tmpfs."""
 _NFS = re.compile(r"(?:^|,)addr=([^,]+)")
 
 
@@ -58,8 +60,9 @@ def tmpfs(draft: Draft, value: list[str]) -> None:
                 found["sizeMiB"] = shapes.mebibytes(said)
             elif name == "mode":
                 found["mode"] = said.zfill(4)
-            else:
-                draft.changed("tmpfs", f"{path}: without {name}, which is always so or has no meaning here")
+            elif name not in _ALWAYS:
+                text = f"{path}: without {name}: it is root's, and no program in it can be run; else use a volume"
+                draft.impossible("tmpfs", text)
         draft.document.setdefault("tmpfs", {})[posixpath.normpath(path)] = found
     draft.taken("tmpfs")
 

@@ -258,6 +258,11 @@ def test_what_an_image_keeps_in_a_volume_of_its_own_outlives_an_update() -> None
     assert kept("image: 'mysql:8'", Options(volumes=told)) == []
 
 
+def test_a_tmpfs_whose_programs_shall_run_is_not_possible() -> None:
+    assert "/run: without exec" in told("tmpfs: ['/run:exec']", Kind.IMPOSSIBLE)
+    assert told("tmpfs: ['/run:rw,noexec']", Kind.IMPOSSIBLE) == ""
+
+
 def test_configs_and_secrets() -> None:
     text = (
         "configs: {a: {content: hello}, b: {file: b.txt}}\nsecrets: {Db_Key: {file: key.txt}, t: {environment: T}}\n"
