@@ -26,6 +26,7 @@ _ORDER = ("image", *schemas.document("platform")["$defs"]["network"]["properties
 """The fields of a network as the schema has them, but what runs there comes first."""
 _PASSWORD = re.compile(r"PASS$|PASSWORD|PASSWD|SECRET|TOKEN|API_?KEY|_PW$", re.IGNORECASE)
 _IN_URL = re.compile(r"://[^/\s:@]*:[^/\s@]+@")
+_KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----")
 _OF_NETWORK = re.compile(r"\$\.networks\.([a-z0-9-]+)\.(\w+)")
 
 
@@ -137,10 +138,21 @@ def _report(
     if plain:
         text = f"Passwords stand in the document ({', '.join(plain)}): odysseyctl secret set keeps them, and "
         steps.append(text + '{"secret": NAME} stands for them')
+    steps += _warnings(drafts)
     if not options.reaches:
         text = "No node may open connections to the outside, and a compose file does not tell who has to: "
         steps.append(text + '"reaches" allows it to one network, --reaches BORDER to all')
     return Report(tuple(dict.fromkeys(notes)), tuple(told), closed, tuple(steps))
+
+
+def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
+    """What plans without a word, and is hardly what anybody wants."""
+    keys = dict.fromkeys(where for one in drafts.values() for where, text in one.texts.items() if _KEY.search(text))
+    if keys:
+        yield f'A private key is in {", ".join(keys)}, for all who may see the document: make it one of "secrets"'
+    local = [draft.network for draft in drafts.values() if draft.service.get("ports")]
+    if local and not any("exposedTo" in draft.document for draft in drafts.values()):
+        yield f'No client can connect, since all ports ({", ".join(local)}) are of 127.0.0.1: "exposedTo" opens one'
 
 
 def _to_set(key: str, said: Json) -> str:

@@ -145,7 +145,7 @@ def _restart(draft: Draft, value: str, key: str) -> None:
     if value in ("always", "unless-stopped"):
         draft.taken(key)
     else:
-        draft.changed(key, f"{value}: a node that ends is started again")
+        draft.changed(key, f'{value}: a node that ends is started again; what shall run once has to be one of "tasks"')
 
 
 def _ports(draft: Draft, value: list[Json], key: str) -> None:

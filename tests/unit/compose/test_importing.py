@@ -440,6 +440,13 @@ def test_images_without_a_registry_are_told_or_get_one() -> None:
     assert [one["image"] for one in found.values()] == ["docker.io/library/redis:7", "ghcr.io/x/b", "mine", "mine"]
 
 
+def test_a_key_among_the_files_and_a_platform_that_no_client_reaches_are_told() -> None:
+    text = "services: {a: {image: a, restart: on-failure, ports: ['127.0.0.1:80:80'], volumes: ['./k:/k:ro']}}"
+    lines = "\n".join(made(text, k="-----BEGIN EC PRIVATE KEY-----").report.lines())
+    assert "private key is in the file k," in lines and "No client can connect" in lines and "run once" in lines
+    assert not any("No client" in step for step in made(SHOP).report.steps)
+
+
 def test_what_is_made_fits_the_schema_and_plans() -> None:
     document = made(SHOP).document
     schemas.check("platform", document)
