@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import click
@@ -18,10 +18,11 @@ from odyssey.cli.submit import CallOptions, call_options, carry_out, new_volume_
 from odyssey.cli.table import Column
 from rdmp.texts import similar
 
-NETWORK_COLUMNS = (
+_NETWORKS = (
     Column("PLATFORM", "platform"),
     Column("NETWORK", "network"),
     Column("SUBNET", "subnet", spare=1),
+    Column("SERVICE", "address", spare=1),
     Column("VLAN", "vlan", right=True, spare=6),
     Column("IMAGE", "image", spare=7),
     Column("MIN", "min", right=True, spare=5),
@@ -31,6 +32,12 @@ NETWORK_COLUMNS = (
     Column("STANDBY", "standby", right=True, spare=2),
     Column("DRAINING", "draining", right=True, spare=3),
 )
+
+
+def table_of_networks(app: App, networks: Sequence[Mapping[str, Any]], empty: str, heading: str = "") -> None:
+    """Networks, each with the address that its clients use."""
+    rows = [{**one, "address": one.get("service", {}).get("address")} for one in networks]
+    app.out.table(_NETWORKS, rows, empty, heading)
 
 
 @click.group(cls=Group)
@@ -43,7 +50,7 @@ def network() -> None:
 def list_networks(app: App, platform: str | None) -> None:
     """List the networks with their scale, wanted and found."""
     answer = app.answer("network.list", {"platform": platform or None})
-    app.out.table(NETWORK_COLUMNS, answer["networks"], "there is no network")
+    table_of_networks(app, answer["networks"], "there is no network")
 
 
 @network.command()

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from odyssey.cli.app import App, Group, PlanCommand
-from odyssey.cli.commands.network import NETWORK_COLUMNS
+from odyssey.cli.commands.network import table_of_networks
 from odyssey.cli.commands.node import NODE_COLUMNS
 from odyssey.cli.completion import known_names
 from odyssey.cli.documents import read_platform
@@ -94,7 +94,7 @@ def show(app: App, name: str, document: bool) -> None:
         return
     app.out.answer(answer)
     app.out.fields({"Platform": name})
-    app.out.table(NETWORK_COLUMNS, answer["networks"], "no networks", "Networks")
+    table_of_networks(app, answer["networks"], "no networks", "Networks")
     app.out.table(NODE_COLUMNS, answer["nodes"], "no nodes", "Nodes")
 
 

@@ -19,6 +19,7 @@ NODE = {
     "mac": "02:00:ac:10:14:02", "phase": "admitted", "state": "running", "healthy": True, "image": "shop-app:1",
 }  # fmt: skip
 NETWORK = {
+    "service": {"address": "172.16.20.1"},
     "platform": "shop", "network": "app", "subnet": "172.16.20.0/24", "vlan": 120, "image": "shop-app:1", "min": 1,
     "max": 6, "count": 2, "standby": 1, "admitted": 2, "draining": 0,
 }  # fmt: skip
@@ -93,7 +94,7 @@ COMMANDS = [
     (["rollout", "history", "shop/app"], "rollout.show", {"platform": "shop", "network": "app"}, ["bad", "image"]),
     (["platform", "ls"], "platform.list", {}, ["PLATFORM", "shop", "app, db, lb", "5"]),
     (["platform", "show", "shop"], "platform.show", {"platform": "shop"}, ["shop", "172.16.20.0/24", "shop-app-1"]),
-    (["network", "ls"], "network.list", {}, ["SUBNET", "172.16.20.0/24", "120"]),
+    (["network", "ls"], "network.list", {}, ["SUBNET", "172.16.20.0/24", "120", "172.16.20.1 "]),
     (["network", "ls", "--platform", "shop"], "network.list", {"platform": "shop"}, ["app"]),
     (["network", "show", "shop/app"], "node.list", {"platform": "shop", "network": "app"}, ["subnet", "shop-app-1"]),
     (["node", "ls"], "node.list", {}, ["ADDRESS", "172.16.20.2", "running", "yes"]),
