@@ -98,7 +98,7 @@ def move(members: Sequence[Member], terms: Terms) -> Move:
         start[terms.safe] += terms.standby - len(spare)
     surplus = [one for one in spare[terms.standby :] if not one.stranded] if not wishes else []
     unfit = [member for member in live if member.phase == STANDBY and member.verdict is Kind.LEAVE]
-    waiting = "" if not (leave or wishes) else _waits(terms, start, admit)
+    waiting = "" if not (leave or wishes) else _waits(terms, start, admit, live)
     return Move(
         remove=tuple(member.name for member in members if member.verdict is Kind.GONE and member.phase != COMING),
         admit=tuple(admit),
@@ -177,9 +177,11 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     return names
 
 
-def _waits(terms: Terms, start: Mapping[int, int], admit: Sequence[str]) -> str:
+def _waits(terms: Terms, start: Mapping[int, int], admit: Sequence[str], live: Iterable[Member]) -> str:
     if start or admit:
         return ""
     if terms.paused:
         return "it is paused"
+    if any(member.phase == COMING for member in live):
+        return "new nodes are started, once their hosts have the image"
     return "the canary is watched" if terms.canary is not None else "new nodes have to prove themselves"

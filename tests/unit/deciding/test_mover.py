@@ -88,3 +88,8 @@ def test_nobody_waits_for_a_standby_node_that_its_host_cannot_admit() -> None:
     assert not move([stranded, Member("n1", 1, COMING)], Terms(1, standby=1))
     assert move([stranded, Member("n1", 1, STANDBY)], Terms(1, standby=1)) == Move(admit=("n1",))
     assert not move([stranded, Member("n1", 1, STANDBY)], Terms(0, standby=1))
+
+
+def test_a_node_that_has_not_started_is_not_said_to_prove_itself() -> None:
+    old = Member("n1", 1, "admitted", verdict=Kind.LEAVE)
+    assert "are started" in move([old, Member("n2", 1, COMING)], Terms(1)).waits
