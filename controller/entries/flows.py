@@ -60,8 +60,9 @@ ETH_VLAN = 0x8100
 PROTO_ICMP, PROTO_TCP, PROTO_UDP, PROTO_ICMPV6 = 1, 6, 17, 58
 VLAN_PRESENT = 0x1000  # OFPVID_PRESENT of OpenFlow 1.3
 FRAG_ANY, FRAG_LATER = 1, 2  # bits of NXM_NX_IP_FRAG
-TCP_SYN, TCP_ACK = 0x002, 0x010
+TCP_FIN, TCP_SYN, TCP_RST, TCP_ACK = 0x001, 0x002, 0x004, 0x010
 SYN_WITHOUT_ACK = (TCP_SYN, TCP_SYN | TCP_ACK)  # value and mask of tcp_flags
+ONLY_ACK = (TCP_ACK, TCP_FIN | TCP_SYN | TCP_RST | TCP_ACK)  # a connection that stands
 
 Term = tuple[str, int, int]
 

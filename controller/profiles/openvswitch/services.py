@@ -2,7 +2,8 @@
 """Tables 20 to 26 of the Open vSwitch pipeline: which member serves a connection (``docs/fabric.md``, "Services").
 
 A new connection goes to the node of its slot, which is a hash of the connection; the switch learns an entry for it on
-every SYN, so that it stays there when slots move.
+every SYN, so that it stays there when slots move.  So it does for a connection that it meets in the middle: after its
+own restart, or because the client's host has come over from another switch.
 
 A client may use a port again, and Open vSwitch caches what it did with the packets of the connection before.  So a
 learned entry names the generation of the slots by which it was made.  What is older is kept in the cache only as long
@@ -19,6 +20,7 @@ from functools import lru_cache, partial
 from controller.entries.addresses import FAMILIES, Family
 from controller.entries.flows import (
     GENERATION_MASK,
+    ONLY_ACK,
     OUR_TAG,
     PROTO_TCP,
     SYN_WITHOUT_ACK,
@@ -163,6 +165,8 @@ def _choice(service: ServiceAddress, network: int, family: Family, there: Matchi
     syn = partial(there, ip_proto=PROTO_TCP, tcp_flags=SYN_WITHOUT_ACK)
     yield FlowEntry(TABLE_CHOOSE, 310, syn(reg2=0), opens, cookie)
     yield FlowEntry(TABLE_CHOOSE, 300, syn(), opens_again, cookie)
+    if service.slots:
+        yield FlowEntry(TABLE_CHOOSE, 210, there(ip_proto=PROTO_TCP, tcp_flags=ONLY_ACK, reg2=0), opens, cookie)
     yield FlowEntry(TABLE_CHOOSE, 200, there(reg2=0), unknown, cookie)
     yield FlowEntry(TABLE_CHOOSE, 150, there(reg3=cookie & GENERATION_MASK), (Goto(TABLE_DELIVER),), cookie)
     alive = (*_marked(service, family, ALIVE), Resubmit(TABLE_ALIVE), Goto(TABLE_DELIVER))

@@ -16,7 +16,7 @@ import pytest
 from controller.compile.compiler import Compilation
 from controller.compile.evaluate import Fabric, Memory
 from controller.entries.addresses import IPV4, IPV6, Family, parse_mac
-from controller.entries.flows import TCP_ACK, TCP_SYN, TableSet
+from controller.entries.flows import TCP_ACK, TCP_FIN, TCP_SYN, TableSet
 from controller.intent.fabric import SwitchPort
 from odyssey.planning.slots import assign
 from tests.unit.controller import samples
@@ -142,6 +142,16 @@ def test_what_no_switch_remembers_goes_by_its_slot() -> None:
     lost = [port for port in opened if used[port] != opened[port]]
     assert {used[port] for port in lost} == {"shop-app-4"}
     assert 0 < len(lost) < len(opened) / 2
+
+
+def test_a_connection_that_a_switch_meets_in_the_middle_stays_from_then_on() -> None:
+    before = assign((), names(3), SLOTS)
+    old, ports = served(before, of(3)), SOURCE_PORTS[:40]
+    client = Client(Memory())
+    client.send(old, ports[0], TCP_ACK | TCP_FIN)
+    assert not client.memory.learned, "what ends would be remembered for an hour"
+    met = client.use(old, ports)
+    assert client.use(served(assign(before, names(4), SLOTS), of(4)), ports) == met
 
 
 def test_without_slots_nobody_is_reached() -> None:
