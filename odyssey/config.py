@@ -64,7 +64,7 @@ class StoreSettings:
     """Where the state is kept (docs/stores.md). Times in seconds."""
 
     url: str | None = None
-    """Of PostgreSQL or MongoDB; without it SQLite in `state_dir`, to which only `backups` applies."""
+    """Of PostgreSQL or MongoDB; without it SQLite in `state_dir`, to which only `event_bytes` and `backups` apply."""
     password_file: Path | None = None
     lease: _Wait = 5.0
     """How long the leader may give no sign of life, then a standby takes over. The same for all orchestrators."""
@@ -72,7 +72,7 @@ class StoreSettings:
     """How long one request to the database may take, then it is made again on a new connection."""
     waiting_commits: int = 10_000
     event_bytes: int = 256 * 2**20
-    """Of all events together, which each orchestrator holds in memory; the oldest are forgotten."""
+    """Of all events together; the oldest are forgotten. With `url` each orchestrator holds them in memory."""
     backups: Annotated[int, Rule("a whole number, 0 or more", (int,), lambda value: value >= 0, int)] = 24
     """Hourly exports that are kept in `state_dir/backup`."""
 

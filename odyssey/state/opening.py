@@ -30,7 +30,7 @@ def make_store(config: Config) -> Store:
     if settings.url is None:
         if settings.password_file is not None:
             raise ConfigError("[store] has a password_file and no url; name the database, or leave both out for SQLite")
-        return SqliteStore(config.state_dir)
+        return SqliteStore(config.state_dir, settings.event_bytes)
     if _PASSWORD.search(settings.url):
         raise ConfigError("[store] url holds a password; put it into a file of mode 0600, named by password_file")
     if (found := _DATABASES.get(settings.url.partition("://")[0])) is None:

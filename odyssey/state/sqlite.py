@@ -61,8 +61,10 @@ _BACKWARDS = "SELECT idx, time, topic, data, publisher FROM event WHERE idx < ? 
 class SqliteStore(Store):
     """`directory/odyssey.db` and `directory/lease.lock`; for one orchestrator on one machine."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, event_bytes: int = 2**63) -> None:
+        """`trim` keeps no more events than fit into `event_bytes`."""
         self._directory = directory
+        self._event_bytes = event_bytes
         self._path = directory / "odyssey.db"
         self._database = GroupCommit(self._path, _SCHEMA)
         self._meta = Meta(SCHEMA_VERSION, "", 0)
@@ -136,7 +138,8 @@ class SqliteStore(Store):
         return await self._run(_last_event, durable=False)
 
     async def trim(self, kept: int, before: str, *, limit: int = 5000) -> int:
-        return await self._run(lambda connection: _trim(connection, kept, before, limit), durable=False)
+        size = self._event_bytes
+        return await self._run(lambda connection: _trim(connection, kept, before, size, limit), durable=False)
 
     async def audit_head(self) -> AuditHead:
         return await self._run(_audit_head, durable=False)
@@ -279,13 +282,24 @@ def _append(connection: sqlite3.Connection, event: NewEvent) -> int:
     return int(cursor.lastrowid or 0)
 
 
-def _trim(connection: sqlite3.Connection, kept: int, before: str, limit: int) -> int:
+def _trim(connection: sqlite3.Connection, kept: int, before: str, size: int, limit: int) -> int:
     beyond = connection.execute("SELECT idx FROM event ORDER BY idx DESC LIMIT 1 OFFSET ?", (kept,)).fetchone()
     # Only a beginning is cut off, whatever the clock did.
     (young,) = connection.execute("SELECT MIN(idx) FROM event WHERE time >= ?", (before,)).fetchone()
     end = max(beyond[0] + 1 if beyond else 0, young if young is not None else _last_event(connection) + 1)
     query = "DELETE FROM event WHERE idx IN (SELECT idx FROM event WHERE idx < ? ORDER BY idx LIMIT ?)"
-    return connection.execute(query, (end, limit)).rowcount
+    return connection.execute(query, (max(end, _fitting(connection, size)), limit)).rowcount
+
+
+def _fitting(connection: sqlite3.Connection, size: int) -> int:
+    """The index from which on the events have at most `size` characters."""
+    pages = "SELECT (page_count - freelist_count) * page_size"
+    (used,) = connection.execute(f"{pages} FROM pragma_page_count, pragma_freelist_count, pragma_page_size").fetchone()
+    if used > size:  # to measure each event would hold up commits
+        for index, length in connection.execute("SELECT idx, length(data) FROM event ORDER BY idx DESC"):
+            if (size := size - length) < 0:
+                return int(index) + 1
+    return 0
 
 
 def _last_event(connection: sqlite3.Connection) -> int:

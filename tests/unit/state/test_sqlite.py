@@ -43,6 +43,15 @@ async def test_a_full_disk_is_told_with_the_file(tmp_path: Path, monkeypatch: py
     await store.close()
 
 
+async def test_few_large_events_do_not_fill_the_disk(tmp_path: Path) -> None:
+    store = SqliteStore(tmp_path, 25_000)
+    await store.open()
+    for _ in range(5):
+        await store.commit(None, [NewEvent("node.died", {"reason": "x" * 10_000}, "2026", "agent/h1")])
+    assert [await store.trim(1000, "2000") for _ in range(2)] == [3, 0]
+    await store.close()
+
+
 async def test_a_damaged_store_is_no_matter_of_another_try(tmp_path: Path) -> None:
     store = SqliteStore(tmp_path)
     await store.open()
