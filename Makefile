@@ -92,7 +92,7 @@ bench-install: setup-tests ## how long docs/install.md takes, typed into machine
 bench-web: setup-tests ## the page: first picture and update for 20, 500 and 2,000 nodes; what twenty open pages cost
 	@$(PY) -m tests.bench.web
 
-pictures: setup-tests ## the pictures of the page in README and docs, from a lab in Chromium
+pictures: setup-tests ## the pictures of the page in the docs, from a lab in Chromium
 	@$(PY) -m tests.page.pictures
 
 vendor: setup ## fetch the page's one library anew, by the version and digest in tests/page/packages.py
