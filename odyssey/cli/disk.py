@@ -34,8 +34,12 @@ def _at(path: Path) -> File | Folder | None:
         return _folder(path) if path.is_dir() else _file(path)
     except (FileNotFoundError, ValueError):  # or a name that no file can have
         return None
-    except OSError:  # somebody else's, or no file at all: it is there, and has nothing for us
-        return File(None)
+    except OSError:  # somebody else's, as the data of a database is: it is there, and has nothing for us
+        return File(None) if os.path.isfile(path) else Folder(None)
+
+
+def _raise(error: OSError) -> None:
+    raise error
 
 
 def _file(path: Path) -> File:
@@ -48,7 +52,7 @@ def _file(path: Path) -> File:
 def _folder(folder: Path) -> Folder:
     files: dict[str, File] = {}
     size = 0
-    for place, _, names in os.walk(folder):
+    for place, _, names in os.walk(folder, onerror=_raise):
         for name in sorted(names):
             path = Path(place, name)
             if not path.exists():  # a link to nothing, such as an editor makes

@@ -17,7 +17,7 @@ class File:
 
 @dataclass(frozen=True, slots=True)
 class Folder:
-    """A folder with all files below it by their relative path, None where they are too many or too large."""
+    """A folder with all files below it by their relative path, None where they are too many, large or unreadable."""
 
     files: Mapping[str, File] | None
 

@@ -145,7 +145,7 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
             draft.changed("volumes", f"{source}: a volume of the node at {target}")
     elif found.files is None or (not mount.get("read_only") and _DATA.search(f"{target}/")):
         if mount.get("read_only"):
-            text = f"{source}: too large for files; build it into the image, or use a volume by NFS"
+            text = f"{source}: too large for files, or unreadable; build it into the image, or use a volume by NFS"
             draft.impossible("volumes", text)
             return
         _own(draft, target, {})

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -151,3 +152,17 @@ def test_a_hostile_file_is_refused_in_words(tmp_path: Path, said: str) -> None:
 def test_a_link_brings_no_file_from_outside_a_bound_folder(tmp_path: Path) -> None:
     (tmp_path / "out").symlink_to("/etc/passwd")
     assert looking()(str(tmp_path)) == Folder({})
+
+
+@pytest.mark.parametrize(("owner", "call"), [(Path, "read_bytes"), (os, "scandir")])
+def test_a_folder_that_cannot_be_read_is_still_a_folder(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: object, call: str
+) -> None:
+    def refuse(_: object) -> None:
+        raise PermissionError
+
+    (tmp_path / "ibdata1").write_text("x", encoding="utf-8")
+    with monkeypatch.context() as patched:  # root may read everything
+        patched.setattr(owner, call, refuse)
+        found = looking()(str(tmp_path))
+    assert found == Folder(None)
