@@ -23,6 +23,8 @@ _SYSTEM = (
 """What belongs to the machine: another host has another one."""
 _DATA = re.compile(r"/var/(lib|opt|log|spool)/|/(data|db|database|storage|uploads?|backups?|logs?|cache|media)(/|$)")
 """Paths under which programs write."""
+_SQLITE = b"SQLite format 3\0"
+"""How each of its databases begins (https://www.sqlite.org/fileformat.html)."""
 _ALWAYS = ("rw", "noexec", "nosuid", "nodev", "relatime")
 """How the engine mounts every tmpfs."""
 _NFS = re.compile(r"(?:^|,)addr=([^,]+)")
@@ -131,7 +133,10 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
         draft.impossible("volumes", f"{source}: {_advice(source)}")
         return
     found = draft.look(source)
-    if isinstance(found, File):
+    if isinstance(found, File) and _database(found) and not mount.get("read_only"):
+        text = f"{source} is a database, and files are read-only here: let the program keep it in a folder of"
+        draft.impossible("volumes", f'{text} "volumes", and copy it there')
+    elif isinstance(found, File):
         _files(draft, {target: (source, found)}, mount)
     elif target in _code(draft):
         text = f"{source}: comes with the image that is built from it; after a change build it again"
@@ -143,7 +148,7 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
             draft.guessed("volumes", f"{source} is not there: an empty volume of the node at {target}")
         else:
             draft.changed("volumes", f"{source}: a volume of the node at {target}")
-    elif found.files is None or (not mount.get("read_only") and _DATA.search(f"{target}/")):
+    elif found.files is None or (not mount.get("read_only") and _written(target, found.files)):
         if mount.get("read_only"):
             text = f"{source}: too large for files, or unreadable; build it into the image, or use a volume by NFS"
             draft.impossible("volumes", text)
@@ -158,6 +163,15 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
         if not mount.get("read_only"):
             text = f"{source} is only read: what a node adds to {target} is lost with the node. If it writes there, say"
             draft.guessed("volumes", f'{text} "volumes": {{"{target}": {{}}}} in place of these files')
+
+
+def _written(target: str, files: Mapping[str, File]) -> bool:
+    """Whether a program keeps its data in this folder."""
+    return bool(_DATA.search(f"{target}/")) or any(map(_database, files.values()))
+
+
+def _database(file: File) -> bool:
+    return (file.content or b"").startswith(_SQLITE)
 
 
 def _advice(source: str) -> str:
