@@ -20,6 +20,8 @@ _MAIL = (25, 465, 587)
 _PLACE = r"(?:[a-z0-9-]+\.)+[a-z]{2,}|\d{1,3}(?:\.\d{1,3}){3}"
 _OUTSIDE = re.compile(rf"(?:(\w+)://(?:[^\s/@]*@)?|(?<![\w.@/-]))({_PLACE})(?::(\d{{2,5}}))?(?![\w.-])")
 _HOST = re.compile(r"HOST(NAME)?$|SERVER$|ADDRESS$|ADDR$", re.IGNORECASE)
+_PLACED = re.compile(r"HOST|SERVER|ADDR|UR[LI]$|ENDPOINT|NODES?$|SEEDS?$", re.IGNORECASE)
+"""Variables that say where something is, and not what."""
 
 
 def memory(draft: Draft) -> None:
@@ -73,29 +75,48 @@ def _runs_another(draft: Draft, port: int) -> bool:
 
 def renamed(draft: Draft, others: Iterable[Draft]) -> None:
     """Write the names by which nodes find each other in place of container names and aliases."""
+    links = [link.partition(":") for link in draft.service.get("links", ())]
     for other in others:
-        for name, is_name in names_of(other).items():
-            if not is_name or name == other.network:
-                continue
-            # Not the scheme, user, password or path of a URL, which often are called so too.
-            word = re.compile(rf"(?<![\w.-])(?<!\w/){re.escape(name)}(?![\w-]|\.\w|://|[^/\s]*@)")
-            text = f"{name} is called {other.network} here"
-            for variable, value in draft.document.get("environment", {}).items():
-                if any(mentions(draft, [name], variable)):
-                    draft.document["environment"][variable] = word.sub(other.network, value)
-                    draft.changed("environment", f"{text}: {variable}")
-            for where in draft.texts:
-                if not any(mentions(draft, [name], where)):
-                    continue
-                if where == "its command":
-                    said = draft.document["command"]
-                    draft.document["command"] = [
-                        word.sub(other.network, part) if host_pattern([name]).search(f"{before} {part}") else part
-                        for before, part in zip(["", *said], said, strict=False)
-                    ]
-                    draft.changed("command", text)
-                else:
-                    draft.impossible("volumes", f"{text}; {where} has to say so")
+        names = [name for name, is_name in names_of(other).items() if is_name]
+        names += [alias for target, _, alias in links if alias and target == other.name]
+        for name in dict.fromkeys(names):
+            if name != other.network:
+                _rename(draft, name, other)
+
+
+def _rename(draft: Draft, name: str, other: Draft) -> None:
+    # Not the scheme, user, password or path of a URL, which often are called so too.
+    word = re.compile(rf"(?<![\w.-])(?<!\w/){re.escape(name)}(?![\w-]|\.\w|://|[^/\s]*@)")
+    text = f"{name} is called {other.network} here"
+    for variable, value in draft.document.get("environment", {}).items():
+        if not any(mentions(draft, [name], variable)):
+            continue
+        if meaning := _no_node(name, variable, value, own=other is draft):
+            draft.guessed("environment", f"{variable} keeps {name}, as {meaning}; if it means the service, {text}")
+        else:
+            draft.document["environment"][variable] = word.sub(other.network, value)
+            draft.changed("environment", f"{text}: {variable}")
+    for key, holder in (("command", draft.document), ("healthcheck", draft.document.get("health", {}))):
+        said = holder.get("command", [])
+        anew = [
+            word.sub(other.network, part) if host_pattern([name]).search(f"{before} {part}") else part
+            for before, part in zip(["", *said], said, strict=False)
+        ]
+        if anew != said:
+            holder["command"] = anew
+            draft.changed(key, text)
+    for where in draft.texts:
+        if where != "its command" and any(mentions(draft, [name], where)):
+            draft.impossible("volumes", f"{text}; {where} has to say so")
+
+
+def _no_node(name: str, variable: str, value: str, *, own: bool) -> str | None:
+    """What else a name means here: ``DB_CONNECTION=mysql`` chooses a driver, and certificates have public names."""
+    if value == name and (name in SCHEMES or known(name)) and not _PLACED.search(variable):
+        return "a kind of program"
+    if "." in name and (f"https://{name}" in value or (own and f"{name}:" not in value)):
+        return "the name that clients know"
+    return None
 
 
 def pulled(drafts: Iterable[Draft], built: Collection[str]) -> None:

@@ -20,3 +20,24 @@ def test_a_database_among_bound_files_is_written_to() -> None:
     assert "files" in networks(text.replace(".app'", ".app:ro'"), **files)["a"]
     alone = "services: {a: {image: a, volumes: ['./app/state:/state']}}"
     assert "is a database" in told(alone, Kind.IMPOSSIBLE, **files)
+
+
+def test_a_kind_of_program_and_a_public_name_are_not_renamed() -> None:
+    text = (
+        "services:\n  db: {image: mariadb, container_name: mysql}\n"
+        "  git: {image: git, hostname: git.example.org, environment: {DOMAIN: git.example.org}}\n"
+        "  app: {image: app, environment: {DB_CONNECTION: mysql, DB_HOST: mysql, SSO: 'https://git.example.org/a'}}"
+    )
+    found = networks(text)
+    assert found["git"]["environment"] == {"DOMAIN": "git.example.org"}
+    assert list(found["app"]["environment"].values()) == ["mysql", "db", "https://git.example.org/a"]
+    assert "DB_CONNECTION keeps mysql" in told(text, Kind.GUESSED)
+
+
+def test_the_alias_of_a_link_and_a_name_in_a_health_check_are_renamed() -> None:
+    found = networks(
+        "services:\n  app: {image: app, links: ['search:es'], environment: {URL: 'http://es:9200'}}\n"
+        "  search: {image: search, container_name: s_1, healthcheck: {test: 'curl http://s_1:9200'}}"
+    )
+    assert found["app"]["environment"] == {"URL": "http://search:9200"}
+    assert found["search"]["health"]["command"][-1] == "curl http://search:9200"
