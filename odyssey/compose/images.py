@@ -102,13 +102,19 @@ def _by_image(inspected: Sequence[Mapping[str, Any]], key: str) -> dict[str, tup
     found: dict[str, tuple[str, ...]] = {}
     for image in inspected:
         said = tuple((image.get("Config") or {}).get(key) or ())
-        found |= dict.fromkeys((*(image.get("RepoTags") or ()), *(image.get("RepoDigests") or ())), said)
+        names = (*(image.get("RepoTags") or ()), *(image.get("RepoDigests") or ()))
+        found |= dict.fromkeys(map(listed, names), said)
     return found
 
 
 def full(image: str) -> str:
     """An image with its tag, as Docker lists it."""
     return image if re.search(r"(@|:[^/]+$)", image) else f"{image}:latest"
+
+
+def listed(image: str) -> str:
+    """An image as ``docker image inspect`` calls it: without Docker Hub, and without a tag beside a digest."""
+    return re.sub(r"^(?:(?:index\.)?docker\.io/)?(?:library/)?|:[^/:@]+(?=@)", "", full(image))
 
 
 def known(image: str) -> Known | None:

@@ -11,7 +11,7 @@ from typing import Any
 from odyssey.compose import shapes
 from odyssey.compose.draft import Draft, Json, tidy
 from odyssey.compose.files import File, Folder
-from odyssey.compose.images import full, keeps
+from odyssey.compose.images import keeps, listed
 from odyssey.compose.ports import dockerfile
 
 FILES_LIMIT, BYTES_LIMIT = 64, 256 << 10
@@ -111,7 +111,7 @@ def of_image(draft: Draft) -> None:
     """The `VOLUME`s of the image. Compose hands them to the next container; here only those of the document last."""
     built = dockerfile(draft)
     ground = built.image if built is not None else draft.service.get("image", "")
-    sure = draft.options.volumes.get(full(draft.document.get("image", "")))
+    sure = draft.options.volumes.get(listed(draft.document.get("image", "")))
     mounted = [*(one["target"] for one in draft.service.get("volumes", ())), *draft.document.get("tmpfs", ())]
     lasting = [*draft.document.get("volumes", ()), *draft.document.get("tmpfs", ())]
     for path in map(posixpath.normpath, keeps(ground) if sure is None else sure):

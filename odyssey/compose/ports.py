@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from odyssey.compose import shapes
 from odyssey.compose.draft import Draft
 from odyssey.compose.files import File
-from odyssey.compose.images import full, known
+from odyssey.compose.images import known, listed
 from odyssey.compose.variables import substituted
 
 _INSTRUCTION = re.compile(r"^\s*(FROM|EXPOSE|ENV|ARG|COPY|ADD)\s+(.*)$", re.IGNORECASE | re.MULTILINE)
@@ -51,7 +51,7 @@ def ports_of(draft: Draft, named: Sequence[str]) -> Ports:
     said = [*(f"{port['target']}/{port['protocol']}" for port in service.get("ports", ())), *service.get("expose", ())]
     if said or named:
         return Ports(tuple(dict.fromkeys((*said, *named))), "the compose file")
-    image = full(draft.document.get("image", ""))
+    image = listed(draft.document.get("image", ""))
     if found := draft.options.images.get(image):
         return Ports(found, f"the image {image}", inherited=True)
     built = dockerfile(draft)
