@@ -10,7 +10,7 @@ from odyssey.compose.draft import Draft
 from odyssey.compose.health import usual
 from odyssey.compose.images import MEMORY, full, known
 from odyssey.compose.ports import dockerfile
-from odyssey.compose.talks import SCHEMES, Talks, host_pattern, mentions, names_of, stores
+from odyssey.compose.talks import HOST_VARIABLE, SCHEMES, Talks, host_pattern, mentions, names_of, port_beside, stores
 from odyssey.planning.images import registry_of
 
 _WEB = (80, 443)
@@ -19,7 +19,6 @@ _MAIL = (25, 465, 587)
 """Ports of mail servers (RFC 5321, RFC 8314)."""
 _PLACE = r"(?:[a-z0-9-]+\.)+[a-z]{2,}|\d{1,3}(?:\.\d{1,3}){3}"
 _OUTSIDE = re.compile(rf"(?:(\w+)://(?:[^\s/@]*@)?|(?<![\w.@/-]))({_PLACE})(?::(\d{{2,5}}))?(?![\w.-])")
-_HOST = re.compile(r"HOST(NAME)?$|SERVER$|ADDRESS$|ADDR$", re.IGNORECASE)
 _PLACED = re.compile(r"HOST|SERVER|ADDR|UR[LI]$|ENDPOINT|NODES?$|SEEDS?$", re.IGNORECASE)
 """Variables that say where something is, and not what."""
 
@@ -43,6 +42,8 @@ def checked(draft: Draft, talks: Talks) -> None:
         draft.guessed("expose", f"no port is known, so nobody connects to it; {who}, say expose: [PORT]")
     elif ports.guessed:
         draft.guessed("expose", f"{', '.join(ports.ports)}, by {ports.source}")
+    elif ports.beside:
+        draft.guessed("expose", f"{', '.join(ports.beside)} of its image too, for the services that name no port")
     port = ports.first_tcp()
     used = "exposedTo" in draft.document or any(server == draft.name for _, server in talks.talks)
     if used:
@@ -148,9 +149,8 @@ def _ports_outside(environment: Mapping[str, str]) -> Iterator[int]:
         for scheme, _, port in _OUTSIDE.findall(value):
             if found := int(port or SCHEMES.get(scheme, 0)):
                 yield found
-        if _HOST.search(name) and re.fullmatch(_PLACE, value):
-            said = environment.get(_HOST.sub("PORT", name), "")
-            if said.isdecimal():
-                yield int(said)
+        if HOST_VARIABLE.search(name) and re.fullmatch(_PLACE, value):
+            if said := port_beside(environment, name):
+                yield said
             elif re.search("mail|smtp", name, re.IGNORECASE):
                 yield from _MAIL

@@ -31,6 +31,9 @@ class Ports:
     inherited: bool = False
     """Whether only the image tells them: they are those of the program that it starts by itself."""
 
+    beside: tuple[str, ...] = ()
+    """Those of them that are only known of its image, beside what the file says."""
+
     def first_tcp(self) -> int | None:
         """The port that is likely to answer when the service does."""
         return next((int(port[:-4]) for port in self.ports if port.endswith("/tcp")), None)
@@ -45,19 +48,28 @@ class Dockerfile:
     copies: bool
 
 
-def ports_of(draft: Draft, named: Sequence[str]) -> Ports:
-    """The ports of a service; `named` are those under which other services know it."""
+def ports_of(draft: Draft, named: Sequence[str], *, asked: bool) -> Ports:
+    """The ports of a service; `named` are those under which others know it, and `asked` that one names no port."""
     service = draft.service
     said = [*(f"{port['target']}/{port['protocol']}" for port in service.get("ports", ())), *service.get("expose", ())]
-    if said or named:
-        return Ports(tuple(dict.fromkeys((*said, *named))), "the compose file")
+    if not said and not named:
+        return _unsaid(draft)
+    sure = tuple(dict.fromkeys((*said, *named)))
+    # What is published is often only a console; the other services use the port of the program itself.
+    usual = _unsaid(draft, hints=False).ports if asked and "expose" not in service else ()
+    beside = tuple(port for port in usual if port not in sure)
+    return Ports((*sure, *beside), "the compose file", beside=beside)
+
+
+def _unsaid(draft: Draft, *, hints: bool = True) -> Ports:
+    service = draft.service
     image = listed(draft.document.get("image", ""))
     if found := draft.options.images.get(image):
         return Ports(found, f"the image {image}", inherited=True)
     built = dockerfile(draft)
     if built is not None and built.ports:
         return Ports(built.ports, "EXPOSE in its Dockerfile", inherited=True)
-    for source, ports in _hints(draft):
+    for source, ports in _hints(draft) if hints else ():
         if ports:
             return Ports(tuple(dict.fromkeys(f"{port}/tcp" for port in ports)), source, guessed=True)
     ground = built.image if built is not None else service.get("image", "")

@@ -25,6 +25,7 @@ SCHEMES = {
 """Ports of addresses that name none (https://www.iana.org/assignments/service-names-port-numbers)."""
 PORTS_LIMIT = 64
 """Ports of one dependency."""
+HOST_VARIABLE = re.compile(r"HOST(NAME)?$|SERVER$|ADDRESS$|ADDR$", re.IGNORECASE)
 _NO_HOST = re.compile(r"(NAME|USER|USERNAME|LOGIN|PASS|PASSWORD|PASSWD|PW|DB|DATABASE|TYPE|SCHEMA|KEY|SECRET)$", re.I)
 """Variables whose value may be called like a service without meaning it."""
 _HOST = (
@@ -69,8 +70,10 @@ def decide(drafts: Mapping[str, Draft], *, everybody: bool) -> Talks:
     named_by = {name: list(_named(draft, drafts)) for name, draft in drafts.items()}
     result = Talks()
     for name, draft in drafts.items():
-        named = [f"{one.port}/tcp" for said in named_by.values() for one in said if one.server == name and one.port]
-        result.ports[name] = ports_of(draft, list(dict.fromkeys(named)))
+        by_user = [[one.port for one in said if one.server == name] for said in named_by.values()]
+        named = [f"{port}/tcp" for ports in by_user for port in ports if port]
+        asked = any(ports and not any(ports) for ports in by_user)
+        result.ports[name] = ports_of(draft, list(dict.fromkeys(named)), asked=asked)
     for client, said in named_by.items():
         wheres: dict[str, list[str]] = {}
         for one in said:
@@ -143,12 +146,18 @@ def mentions(draft: Draft, names: Sequence[str], only: str | None = None) -> Ite
         if only not in (None, variable):
             continue
         for port in _hosts(pattern, f"{variable}={value}"):
-            yield f"its variable {variable}", port
+            yield f"its variable {variable}", port or port_beside(draft.service["environment"], variable)
         if not _NO_HOST.search(variable) and set(names).intersection(re.split(r"[,;\s]+", value)):
             yield f"its variable {variable}", None
     for where, text in draft.texts.items():
         for port in _hosts(pattern, text) if only in (None, where) else ():
             yield where, port
+
+
+def port_beside(environment: Mapping[str, str], variable: str) -> int | None:
+    """The port that goes with a host: ``SMTP_PORT`` for ``SMTP_HOST``."""
+    said = environment.get(HOST_VARIABLE.sub("PORT", variable), "")
+    return int(said) if re.fullmatch(r"[0-9]{1,5}", said) and 0 < int(said) < 1 << 16 else None
 
 
 def host_pattern(names: Iterable[str]) -> re.Pattern[str]:

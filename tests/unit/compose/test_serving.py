@@ -52,3 +52,17 @@ def test_an_inspected_image_is_found_by_each_of_its_names(image: str) -> None:
     options = Options(images=exposed(inspected), volumes=declared(inspected))
     found = networks(f"services: {{a: {{image: a, depends_on: [b]}}, b: {{image: '{image}'}}}}", options)["b"]
     assert found["volumes"] == {"/state": {}} and found["health"]["port"] == 7
+
+
+@pytest.mark.parametrize(
+    ("user", "server", "ports"),
+    [
+        ("environment: {MQ_HOST: b}", "image: rabbitmq, ports: [15672]", ("15672/tcp", "5672/tcp")),
+        ("environment: {MQ_HOST: b}", "image: rabbitmq, expose: [5671]", ("5671/tcp",)),
+        ("environment: {MAIL_HOST: b, MAIL_PORT: 1025}", "image: b, ports: [8025]", ("8025/tcp", "1025/tcp")),
+        ("environment: {DB_HOST: b, DB_PORT: 6380}, depends_on: [b]", "image: redis", ("6380/tcp",)),
+    ],
+)
+def test_others_use_more_than_the_port_that_is_published(user: str, server: str, ports: tuple[str, ...]) -> None:
+    (talk,) = made(f"services: {{a: {{image: a, {user}}}, b: {{{server}}}}}").report.talks
+    assert talk.ports == ports
