@@ -150,6 +150,10 @@ def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
     keys = dict.fromkeys(where for one in drafts.values() for where, text in one.texts.items() if _KEY.search(text))
     if keys:
         yield f'A private key is in {", ".join(keys)}, for all who may see the document: make it one of "secrets"'
+    own = [draft.network for draft in drafts.values() if {} in draft.document.get("volumes", {}).values()]
+    if own:
+        text = f"The data that you have does not come along, and volumes begin empty ({', '.join(own)}): after the "
+        yield text + "first apply bring it by odysseyctl exec -i or odysseyctl cp, as docs/compose.md shows"
     local = [draft.network for draft in drafts.values() if draft.service.get("ports")]
     if local and not any("exposedTo" in draft.document for draft in drafts.values()):
         yield f'No client can connect, since all ports ({", ".join(local)}) are of 127.0.0.1: "exposedTo" opens one'

@@ -94,17 +94,22 @@ def _volume(draft: Draft, mount: Json) -> None:
 
 
 def _shared(draft: Draft, source: str | None) -> bool:
-    """Whether several services have this volume or folder, which is told then: in the same words for each."""
+    """Whether several nodes have this volume or folder, which is told then: in the same words for each."""
     users = [
         name for name, service in draft.project.services.items()
         if any(source and one.get("source") == source for one in service.get("volumes", ()))
     ]  # fmt: skip
+    replicas = draft.service.get("scale") or (draft.service.get("deploy") or {}).get("replicas") or 1
     if len(users) > 1:
-        text = f"{source}: one volume for {', '.join(users[:-1])} and {users[-1]}; here each has its own"
-        draft.impossible("volumes", text)
-        nfs = '{"nfs": {"server": ADDRESS, "path": PATH}}'
-        draft.steps.append(f"No service sees what another one writes into {source}; if it has to, say {nfs} for it")
-    return len(users) > 1
+        who, each = f"{', '.join(users[:-1])} and {users[-1]}", "service"
+    elif users and shapes.number(replicas) > 1:
+        who, each = f"all replicas of {draft.name}", "node"
+    else:
+        return False
+    draft.impossible("volumes", f"{source}: one volume for {who}; here each has its own")
+    nfs = '{"nfs": {"server": ADDRESS, "path": PATH}}'
+    draft.steps.append(f"No {each} sees what another one writes into {source}; if it has to, say {nfs} for it")
+    return True
 
 
 def of_image(draft: Draft) -> None:

@@ -66,3 +66,9 @@ def test_an_inspected_image_is_found_by_each_of_its_names(image: str) -> None:
 def test_others_use_more_than_the_port_that_is_published(user: str, server: str, ports: tuple[str, ...]) -> None:
     (talk,) = made(f"services: {{a: {{image: a, {user}}}, b: {{{server}}}}}").report.talks
     assert talk.ports == ports
+
+
+def test_volumes_begin_empty_and_replicas_share_none() -> None:
+    text = "volumes: {d: }\nservices: {a: {image: a, deploy: {replicas: 2}, volumes: ['d:/d', /own]}, b: {image: b}}"
+    assert told(text, Kind.IMPOSSIBLE) == "d: one volume for all replicas of a; here each has its own"
+    assert any("volumes begin empty (a)" in step for step in made(text).report.steps)
