@@ -66,6 +66,12 @@ _KNOWN: Mapping[str, Known] = {
     "mailpit": Known((1025, 8025)),
     "minecraft-server": Known((25565,), 2048),
     "plex": Known((32400,), 1024),
+    "immich-server": Known((2283,), 4096),
+    "immich-machine-learning": Known((3003,), 2048),
+    "paperless-ngx": Known((8000,), 2048),
+    "netbox": Known((), 2048),  # its workers have the same image, and no port
+    "msmtpd": Known((2500,)),
+    **dict.fromkeys(("gitlab-ce", "gitlab-ee"), Known((80, 443, 22), 8192)),
 }
 
 

@@ -72,3 +72,9 @@ def test_volumes_begin_empty_and_replicas_share_none() -> None:
     text = "volumes: {d: }\nservices: {a: {image: a, deploy: {replicas: 2}, volumes: ['d:/d', /own]}, b: {image: b}}"
     assert told(text, Kind.IMPOSSIBLE) == "d: one volume for all replicas of a; here each has its own"
     assert any("volumes begin empty (a)" in step for step in made(text).report.steps)
+
+
+def test_immich_reaches_its_models_and_has_room() -> None:
+    found = networks("services: {a: {image: immich-server, ports: [2283]}, b: {image: immich-machine-learning}}")
+    assert found["a"]["dependsOn"]["b"]["ports"] == [{"protocol": "tcp", "port": 3003}]
+    assert found["a"]["resources"]["memoryMiB"] > 512
