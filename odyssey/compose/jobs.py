@@ -7,6 +7,7 @@ import string
 from collections.abc import Iterator, Mapping, Sequence
 
 from odyssey.compose.draft import Draft, Json
+from odyssey.compose.images import listed
 
 _DONE = "service_completed_successfully"
 _TIMEOUT = 3600
@@ -32,6 +33,7 @@ def give_jobs(drafts: Mapping[str, Draft]) -> dict[str, Draft]:
                 needs = {**job.service.get("depends_on", {}), **user.service["depends_on"]}
                 user.service = {**user.service, "depends_on": needs}
                 job.changed("command", f"a task of {user.network}, with its variables and limits, before new nodes")
+                _lost(job, user)
         own += [("start", command) for command in user.hooks]
         if own:
             user.document["tasks"] = _tasks(own)
@@ -39,7 +41,25 @@ def give_jobs(drafts: Mapping[str, Draft]) -> dict[str, Draft]:
     for name in jobs.keys() - owners.keys():
         text = 'ends, and so is no network; run it by hand, or as one of the "tasks" of one with its image'
         jobs[name].impossible("command", text)
-    return jobs
+    idle = {name: draft for name, draft in drafts.items() if name not in jobs and _idle(draft)}
+    for draft in idle.values():
+        draft.impossible("image", "runs no program and ends at once, so it is no network; volumes need no holder here")
+    return jobs | idle
+
+
+def _idle(draft: Draft) -> bool:
+    """Whether a service is only a shell without input, as those are that hold a volume for others."""
+    runs = draft.service.keys() & {"build", "command", "entrypoint", "tty", "stdin_open"}
+    return not runs and listed(draft.service.get("image", "")).partition(":")[0] in ("busybox", "alpine")
+
+
+def _lost(job: Draft, user: Draft) -> None:
+    """Tell what a job has and its task has not."""
+    theirs = user.service["environment"]
+    if lost := [name for name, value in job.service["environment"].items() if theirs.get(name) != value]:
+        job.impossible("environment", f"{', '.join(lost)}: a task has the variables of {user.network}; say them there")
+    if own := [path for path, what in job.document.get("volumes", {}).items() if not what]:
+        job.impossible("volumes", f"{', '.join(own)}: a task has no volume of its own, and what it writes is lost")
 
 
 def _awaited(user: Draft) -> list[str]:

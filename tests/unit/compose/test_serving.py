@@ -78,3 +78,18 @@ def test_immich_reaches_its_models_and_has_room() -> None:
     found = networks("services: {a: {image: immich-server, ports: [2283]}, b: {image: immich-machine-learning}}")
     assert found["a"]["dependsOn"]["b"]["ports"] == [{"protocol": "tcp", "port": 3003}]
     assert found["a"]["resources"]["memoryMiB"] > 512
+
+
+def test_what_only_holds_a_volume_is_no_network() -> None:
+    text = "services: {db: {image: postgres}, data: {image: busybox}, cron: {image: alpine, command: crond -f}}"
+    assert list(networks(text)) == ["db", "cron"] and "ends at once" in told(text, Kind.IMPOSSIBLE)
+
+
+def test_what_a_job_loses_as_a_task_is_told() -> None:
+    lost = told(
+        "services:\n  app:\n    image: a\n    environment: {A: 1}\n"
+        "    depends_on: {job: {condition: service_completed_successfully}}\n"
+        "  job: {image: a, command: make, environment: {A: 1, MIGRATE: 1}, volumes: [/static]}",
+        Kind.IMPOSSIBLE,
+    )
+    assert lost.startswith("MIGRATE: a task has") and "/static: a task has no volume" in lost
