@@ -22,6 +22,7 @@ _LIMITS = frozenset({
 })  # fmt: skip
 _USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*(:[A-Za-z0-9_][A-Za-z0-9_.-]*)?")
 _LOOPBACK = ("127.", "::1", "localhost")
+_ANYWHERE = ("", "0.0.0.0", "::")
 _ALLOW = 'the inventory has to allow it: "allow": {{"{}": {}}}'
 
 
@@ -159,6 +160,10 @@ def _ports(draft: Draft, value: list[Json], key: str) -> None:
     border = draft.options.border or BORDER
     if draft.options.border is None:
         draft.guessed(key, f"clients are behind the border {border} (--border)")
+    for address in dict.fromkeys(str(one.get("host_ip") or "") for one in ports.values()):
+        if address not in _ANYWHERE:
+            text = f"what was open only at {address} is open to all behind {border}; if that is too many, change"
+            draft.guessed(key, f'{text} "exposedTo"')
     opened = [{"protocol": protocol, "port": port} for port, protocol in ports]
     draft.document["exposedTo"] = {border: {"ports": opened}}
     draft.document.setdefault("service", {})

@@ -93,3 +93,9 @@ def test_what_a_job_loses_as_a_task_is_told() -> None:
         Kind.IMPOSSIBLE,
     )
     assert lost.startswith("MIGRATE: a task has") and "/static: a task has no volume" in lost
+
+
+def test_a_port_of_one_address_that_opens_to_all_is_told() -> None:
+    text = "services: {a: {image: a, ports: ['10.8.0.1:22:22', '0.0.0.0:80:80', '443:443']}}"
+    guessed = told(text, Kind.GUESSED)
+    assert "only at 10.8.0.1 is open to all behind edge" in guessed and guessed.count("only at") == 1
