@@ -18,6 +18,8 @@ CHANGEOVER = 4.0
 """Seconds from the finding until everybody uses the other cable, and a lost packet was sent once more."""
 CARRIER = 2.0
 """Seconds until a carrier that is gone has been noticed at both ends, and a lost packet was sent once more."""
+TRIAL = 20.0
+"""Seconds for which a port stays shut that has failed its first trial."""
 REPAIR = 15.0
 """Seconds until no switch leads to a node any more that is dead or hangs, and another one serves."""
 
@@ -36,6 +38,8 @@ class Fault(ABC):
         """The daemons that have to be there so that it is found."""
         self.silences = name
         """The daemon that cannot do its work meanwhile."""
+        self.returns: dict[str, float] = {}
+        """The hosts that change to another switch, and how many seconds after the healing each is back."""
 
     @property
     def kind(self) -> str:
@@ -181,6 +185,10 @@ class SwitchOff(Fault):
 
     hidden = CARRIER
 
+    def __init__(self, lab: Lab, name: str) -> None:
+        super().__init__(lab, name)
+        self.returns = dict.fromkeys(lab.settings.hosts, INTERVAL)
+
     def strike(self) -> None:
         pid = self.lab.switches[self.name].pid("ovs-vswitchd")
         self._set_links(up=False)
@@ -207,6 +215,7 @@ class CablePulled(Fault):
     def __init__(self, lab: Lab, host: str, number: int) -> None:
         super().__init__(lab, f"{host} eth{number}")
         self._cable = host, number
+        self.returns = {host: INTERVAL}
 
     def strike(self) -> None:
         self.lab.pull_cable(*self._cable)
@@ -225,6 +234,7 @@ class CableDeaf(Fault):
         self._sender: End = cable.a if from_host else cable.b
         super().__init__(lab, f"{host} eth{number} {'to' if from_host else 'from'} its switch")
         self.finders = frozenset({"controller", f"agent-{host}"})
+        self.returns = {host: TRIAL}
 
     def strike(self) -> None:
         self._tc("replace", "blackhole")

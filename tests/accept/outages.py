@@ -18,10 +18,12 @@ class Outage:
     begin: float
     end: float
     clients: frozenset[str] | None = None
+    error: str = ""
+    """How the errors begin that it explains."""
 
     def explains(self, client: str, lost: Lost) -> bool:
         """Whether a request was on its way in that time."""
-        concerned = self.clients is None or client in self.clients
+        concerned = (self.clients is None or client in self.clients) and lost.error.startswith(self.error)
         return concerned and lost.begun <= self.end and lost.ended >= self.begin
 
 

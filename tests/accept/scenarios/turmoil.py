@@ -109,7 +109,7 @@ class _Run:
             await self._recovered("at the end")
             counts = {name: await load.finish() for name, load in loads.items()}
             lost = {name: load.lost for name, load in loads.items()}
-        outages = list(self._outages())
+        outages = [*self._outages(), *self._returns(frozenset(name for name in lost if "kept" in name) - EDGE)]
         for name, items in lost.items():
             bad = unexplained(name, items, outages)
             told = [f"{name} lost a request at {one.begun - begun:.1f} s: {one.error}" for one in bad[:SHOWN]]
@@ -249,6 +249,15 @@ class _Run:
                     yield Outage(f"{one.fault} is empty", one.mended, one.works)
                 if one.fault.name == self._lab.settings.switches[0]:
                     yield Outage(f"{one.fault}, the border's only way", one.struck, one.works, EDGE)
+
+    def _returns(self, kept: frozenset[str]) -> Iterator[Outage]:
+        """The host of the clients goes back to a switch that has not learned their connections (docs/fabric.md)."""
+        host = self._lab.settings.hosts[0]
+        away = [[*self._away.get("controller", ()), *self._away.get(f"agent-{host}", ())], ()]
+        for one in self._costly:
+            if host in one.fault.returns:
+                back = found(one.works, one.fault.returns[host], away)
+                yield Outage(f"{one.fault} is used again", one.mended, back, kept, "ConnectionResetError")
 
     async def _filled(self, fault: SwitchOff) -> None:
         """Wait until the controller has filled a switch that came back empty."""

@@ -21,6 +21,11 @@ def test_an_outage_of_one_client_explains_nothing_of_another() -> None:
     assert unexplained("client", lost, [only]) == lost
 
 
+def test_an_outage_that_resets_explains_no_other_error() -> None:
+    lost = [Lost("reset by peer", 10.0, 11.0), Lost("timed out", 10.0, 11.0)]
+    assert unexplained("edge", lost, [Outage("another switch", 0.0, 20.0, error="reset")]) == lost[1:]
+
+
 def test_nobody_finds_anything_while_he_is_away() -> None:
     assert found(10.0, 3.0, []) == 13.0
     assert found(10.0, 3.0, [[(0.0, 9.0), (14.0, 20.0)], []]) == 13.0
