@@ -152,8 +152,10 @@ def _nodes_left(snapshot: Snapshot, subject: str, hosts: Set[str], why: Mapping[
 
 
 def _ending(snapshot: Snapshot, subject: str, hosts: Set[str], text: str) -> Standing | None:
-    """How it stands while programs still end there, or in machines there: power must stay on until they have."""
+    """How it stands while programs that no state names run there, or in machines there: power must stay on."""
     hosts = {*hosts, *(name for name, machine in snapshot.machines.items() if machine.within in hosts)}
+    if begun := sorted(one.name for one in snapshot.pending.values() if one.host in hosts & snapshot.present):
+        return Standing(subject, f"{text}; waiting for what was begun there: {listed(begun)}", False)
     if not (ending := {node: host for node, host in snapshot.ending.items() if host in hosts}):
         return None
     text += f"; waiting for the end of {listed(sorted(ending))}"

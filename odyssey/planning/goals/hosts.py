@@ -57,13 +57,20 @@ class HostGoal(Goal):
             builder.add(draft)
         if isinstance(use := builder.now.use(self.host), PlaceUse):
             builder.notes.append(f"host {self.host} stays {use.text}")
-        if self.use == DRAINING and any(node.is_on(self.host) for node in builder.now.nodes.values()):
+        if self.use == DRAINING and _in_use(builder.now, self.host):
             builder.wait(WatchStep(host=self.host))
         return {host_document(self.host)}
 
     def undone(self, before: Snapshot) -> Goal:
         use = before.uses.get(self.host, HostUse())
         return HostGoal(self.host, use.use, use.reason, use.stops)
+
+
+def _in_use(snapshot: Snapshot, host: str) -> bool:
+    """Whether a program runs on a host or in a machine of it: also one that is being started, or still ends."""
+    inside = (name for name, machine in snapshot.machines.items() if machine.within == host)
+    nodes = (*snapshot.nodes.values(), *snapshot.pending.values())
+    return any(node.is_on(host) for node in nodes) or not {host, *inside}.isdisjoint(snapshot.ending.values())
 
 
 @dataclass(frozen=True)

@@ -8,8 +8,9 @@ from dataclasses import replace
 import pytest
 
 from odyssey.model.hosts import CORDONED, DRAINING, OPEN
-from odyssey.planning.goals import FenceGoal, HostGoal, LoseHostGoal, ReleaseGoal, plan
+from odyssey.planning.goals import FenceGoal, HostGoal, LoseHostGoal, ReleaseGoal, StartGoal, plan
 from odyssey.planning.steps import PlanRefused, WatchStep
+from odyssey.planning.watching import stands
 from tests.unit.planning.wishes import scale_network
 from tests.unit.planning.worlds import World, check, network, opening, platform, running
 
@@ -46,6 +47,17 @@ def test_nothing_new_starts_on_a_host_that_is_cordoned(world: World) -> None:
 def test_a_drain_is_watched_until_nothing_is_left_that_has_to_go(world: World) -> None:
     made = plan(world.state, HostGoal("h2", DRAINING))
     assert isinstance(made.steps[-1], WatchStep) and made.steps[-1].host == "h2"
+
+
+def test_a_host_without_nodes_is_not_drained_while_one_still_ends_or_is_being_started() -> None:
+    state = running(platform({"app": network(1)}), hosts=2).state
+    coming = plan(state, StartGoal("shop", "app", ("shop-app-2",), "", 1)).placements()
+    drained = state.folded({"host/h2": {"use": DRAINING}})
+    assert not plan(drained, HostGoal("h2", DRAINING)).steps
+    for busy in (replace(drained, ending={"shop-app-2": "h2"}), drained.expecting(coming)):
+        assert plan(busy, HostGoal("h2", DRAINING)).steps == (WatchStep(host="h2"),)
+        (standing,) = stands(busy, WatchStep(host="h2"), {})
+        assert not standing.over and "shop-app-2" in standing.text
 
 
 def test_a_host_that_is_not_there_is_refused_with_those_that_are(world: World) -> None:
