@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from odyssey.deciding.outlook import NodeSeen, Outlook
 from odyssey.model.hosts import DRAINING
 from odyssey.model.platform import Network, Task
@@ -67,21 +69,18 @@ def awaited(outlook: Outlook, network: Network) -> str | None:
     needed = missing(outlook, network)
     if needed is not None:
         return f"no node of {needed} has served for long enough, which it needs"
-    return _untold(outlook, network)
+    wanted = outlook.state.rollout(network.key).wanted
+    return untold(outlook, network, (node for node in outlook.state.admitted(network.key) if node.revision != wanted))
 
 
-def _untold(outlook: Outlook, network: Network) -> str | None:
-    """A user that serves on without its agent: it knows only the old nodes, and would be left with none.
-
-    Service addresses and the addresses of nodes with a volume outlast an update.
-    """
-    state = outlook.state
-    if network.service is not None or network.stateful:
+def untold(outlook: Outlook, network: Network, leaving: Iterable[NodeState]) -> str | None:
+    """Why nodes stay for a user that knows no others; None if they need not. Ill ones are of no use to it."""
+    if all(ails(outlook, node) for node in leaving):
         return None
-    for key in sorted(state.dependents(network.key)):
-        for user in state.admitted(key):
-            if not any(user.host in hosts for hosts in (state.present, state.cut, outlook.lost)):
-                return f"{user.name} cannot be told of new nodes until the agent of {user.host} is back"
+    for user in outlook.state.untold(network):
+        if user.host not in outlook.lost:
+            who = user.name if user.platform == network.platform else "a node of another platform"
+            return f"{who} cannot be told of new nodes until the agent of {user.host} is back"
     return None
 
 

@@ -317,6 +317,16 @@ class Snapshot:
         """Keys of the networks that depend on the network `key`, of all platforms, sorted."""
         return tuple(sorted(user for platform in self.platforms.values() for user in platform.users.get(key, ())))
 
+    def untold(self, network: Network) -> list[NodeState]:
+        """The users of a network that serve on without their agent: they do not hear of its new nodes.
+
+        Service addresses and the addresses of nodes with a volume outlast the nodes.
+        """
+        if network.service is not None or network.stateful:
+            return []
+        users = (node for key in self.dependents(network.key) for node in self.admitted(key))
+        return [node for node in users if node.host not in self.present and node.host not in self.cut]
+
     def partners(self, network: Network) -> frozenset[str]:
         """Keys of the networks with whose nodes a node of `network` may exchange packets; its own if it has peers."""
         own = (network.key,) if network.peers else ()

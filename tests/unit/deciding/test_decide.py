@@ -13,7 +13,7 @@ from odyssey.deciding.decide import STEADY_SECONDS, Decisions, decide
 from odyssey.deciding.needs import HELD
 from odyssey.deciding.outlook import NodeSeen
 from odyssey.model.revisions import DONE, FAILED, PAUSED
-from odyssey.planning.goals import RetireGoal, ScaleGoal, StartGoal, WithdrawGoal, plan
+from odyssey.planning.goals import RestartGoal, RetireGoal, ScaleGoal, StartGoal, WithdrawGoal, plan
 from odyssey.planning.steps import PlanRefused
 from tests.unit.deciding.cluster import THEN, Cluster
 from tests.unit.planning.wishes import apply_platform, remove_nodes, scale_network
@@ -214,6 +214,22 @@ def test_an_update_waits_for_a_user_that_cannot_be_told_of_new_nodes() -> None:
     world.state = replace(world.state, present=present)
     cluster.settle()
     assert cluster.revisions() == {2}
+
+
+def used_without_agent() -> Cluster:
+    """Two nodes of shop/app, and on h3, whose agent is away, a user of another platform."""
+    world = running(platform({"app": network(1, count=2, exportedTo=["mail"])}), hosts=4)
+    world.wish(apply_platform(platform({"lb": network(2, dependsOn={"shop/app": opening(80)})}, "mail")))
+    world.state = replace(world.state, present=world.state.present - {"h3"})
+    return Cluster(world)
+
+
+def test_an_update_keeps_no_ill_nodes_for_a_user_and_names_none_of_another_platform() -> None:
+    cluster = used_without_agent()
+    cluster.world.reach(RestartGoal("shop", "app", 1))
+    assert decide(cluster.look()).waits["shop/app"].startswith("a node of another platform cannot be told")
+    cluster.seen = dict.fromkeys(("shop-app-1", "shop-app-2"), NodeSeen(healthy=False, failures=9))
+    assert {one.goal.kind for one in decide(cluster.look()).goals} == {"start"}
 
 
 def test_a_new_image_is_the_way_out_where_most_nodes_are_ill(cluster: Cluster) -> None:
