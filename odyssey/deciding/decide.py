@@ -14,7 +14,7 @@ from odyssey.deciding.needs import HELD, awaited, due_tasks, held_back, stuck
 from odyssey.deciding.outlook import Outlook, Tries
 from odyssey.deciding.places import switch_goals
 from odyssey.deciding.rollouts import turn
-from odyssey.deciding.verdicts import Kind, verdict
+from odyssey.deciding.verdicts import Kind, needed_here, verdict
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.ipam import usable
 from odyssey.model.naming import network_document, node_document, node_name, platform_document
@@ -160,7 +160,9 @@ def _waits(outlook: Outlook, network: Network, step: Move) -> str | None:
     if step:
         return None
     proving = "its nodes have to prove themselves" if outlook.state.rollout(key).moving else None
-    why = held_back(outlook, network) or bound or step.waits or proving
+    drained = (node for node in outlook.state.admitted(key) if outlook.state.use(node.host).use == EMPTIED)
+    kept = next(filter(None, (needed_here(outlook, node) for node in drained)), None)
+    why = held_back(outlook, network) or bound or kept or step.waits or proving
     tried = outlook.tried(key, outlook.state.rollout(key).wanted)
     if why is None or not tried.count:
         return why

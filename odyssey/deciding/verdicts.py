@@ -6,13 +6,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from odyssey.deciding.needs import HELD, ailment, ails, held_back, missing
+from odyssey.deciding.needs import HELD, ailment, ails, held_back, missing, untold
 from odyssey.deciding.outlook import Outlook
 from odyssey.model.hosts import DRAINING
 from odyssey.model.keeping import site_name, site_text
 from odyssey.model.platform import Network
-from odyssey.model.revisions import PAUSED
-from odyssey.model.state import STANDBY, NodeState
+from odyssey.model.revisions import PAUSED, UNDOING
+from odyssey.model.state import ADMITTED, STANDBY, NodeState
 from rdmp.texts import plural
 
 
@@ -70,12 +70,12 @@ def _leaves(outlook: Outlook, node: NodeState, network: Network | None) -> Verdi
     use, rollout = outlook.state.use(node.host), outlook.state.rollout(node.key)
     if use.use == DRAINING:
         if network is None or not network.stateful or use.stops:
-            return Verdict(Kind.LEAVE, f"host {node.host} is {use.text}")
+            return _elsewhere(outlook, node, f"host {node.host} is {use.text}")
         return Verdict(Kind.KEEP, f"host {node.host} is {use.text}; it stays, because its volume is there")
     if network is not None and network.keep and not network.stateful:
         site, hosts = outlook.sites.get(node.platform), outlook.state.inventory.hosts if outlook.state.inventory else {}
         if site is not None and node.host in hosts and site_name(hosts[node.host]) != site:
-            return Verdict(Kind.LEAVE, f"{node.key} keeps to {site_text(site)}")
+            return _elsewhere(outlook, node, f"{node.key} keeps to {site_text(site)}")
     fits = node.revision == rollout.wanted
     if node.phase == STANDBY and (network is None or not network.stateful):  # else it is in the way of its successor
         fits = fits or node.revision == rollout.safe
@@ -86,6 +86,20 @@ def _leaves(outlook: Outlook, node: NodeState, network: Network | None) -> Verdi
     if network is not None and (why := held_back(outlook, network)) is not None:
         return Verdict(Kind.KEEP, f"revision {node.revision}, wanted {rollout.wanted}; {why}")
     return Verdict(Kind.LEAVE, f"revision {node.revision}, wanted {rollout.wanted}")
+
+
+def _elsewhere(outlook: Outlook, node: NodeState, reason: str) -> Verdict:
+    """Judge a node that is only wanted on another host."""
+    why = needed_here(outlook, node)
+    return Verdict(Kind.LEAVE, reason) if why is None else Verdict(Kind.KEEP, f"{reason}; {why}")
+
+
+def needed_here(outlook: Outlook, node: NodeState) -> str | None:
+    """Why a node cannot go to another host yet, where it has another address; None if it can. No undo waits."""
+    state, network = outlook.state, outlook.state.network(node.key)
+    if network is None or node.phase != ADMITTED or node.host not in state.present:
+        return None
+    return untold(outlook, network, [node]) if state.rollout(node.key).state != UNDOING else None
 
 
 def last_one(outlook: Outlook, node: NodeState) -> str | None:

@@ -368,7 +368,8 @@ def _drains(sight: Sight) -> Iterator[Alarm]:
         left = [_key(node) for node in sight.nodes_on(host)]
         why = next((sight.waits[key] for key in left if key in sight.waits), None)
         if document.startswith("host/") and use["use"] == EMPTIED and why is not None:
-            remedy = f"make room, or end the drain: odysseyctl host uncordon {host}"
+            way = "start that agent" if "until the agent of" in why else "make room"
+            remedy = f"{way}, or end the drain: odysseyctl host uncordon {host}"
             yield Alarm(Severity.MINOR, document, f"{host} is not empty yet: {shortened(why)}", remedy)
 
 

@@ -81,6 +81,9 @@ def withdraw(builder: Builder, nodes: Sequence[NodeState]) -> list[NodeState]:
     names = {node.name for node in nodes}
     for batch in builder.batches(nodes):
         builder.add(turning(builder, batch, DRAINING, among=names))
+    for key in sorted({node.key for node in nodes}):
+        for host in sorted({user.host for user in builder.now.untold(builder.network(key))}):
+            builder.notes.append(f"users of {key} on {host} keep the addresses that they know until its agent is back")
     builder.notes += [f"{one.name} is retired when {one.host} is back" for one in nodes if not builder.reachable(one)]
     return [builder.now.nodes[node.name] for node in nodes if builder.reachable(node)]
 

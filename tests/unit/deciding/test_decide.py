@@ -13,7 +13,7 @@ from odyssey.deciding.decide import STEADY_SECONDS, Decisions, decide
 from odyssey.deciding.needs import HELD
 from odyssey.deciding.outlook import NodeSeen
 from odyssey.model.revisions import DONE, FAILED, PAUSED
-from odyssey.planning.goals import RestartGoal, RetireGoal, ScaleGoal, StartGoal, WithdrawGoal, plan
+from odyssey.planning.goals import HostGoal, RestartGoal, RetireGoal, ScaleGoal, StartGoal, WithdrawGoal, plan
 from odyssey.planning.steps import PlanRefused
 from tests.unit.deciding.cluster import THEN, Cluster
 from tests.unit.planning.wishes import apply_platform, remove_nodes, scale_network
@@ -230,6 +230,18 @@ def test_an_update_keeps_no_ill_nodes_for_a_user_and_names_none_of_another_platf
     assert decide(cluster.look()).waits["shop/app"].startswith("a node of another platform cannot be told")
     cluster.seen = dict.fromkeys(("shop-app-1", "shop-app-2"), NodeSeen(healthy=False, failures=9))
     assert {one.goal.kind for one in decide(cluster.look()).goals} == {"start"}
+
+
+def test_a_drain_waits_for_a_user_that_cannot_be_told_and_a_removal_tells_of_it() -> None:
+    cluster = used_without_agent()
+    world = cluster.world
+    assert "users of shop/app on h3 keep the addresses" in plan(world.state, ScaleGoal("shop", "app", 1)).notes[0]
+    world.reach(HostGoal("h1", "draining"))
+    found = decide(cluster.look())
+    assert not found.goals and found.waits["shop/app"].endswith("until the agent of h3 is back")
+    world.state = replace(world.state, present=world.state.present | {"h3"})
+    cluster.go(5, 10)
+    assert "h1" not in {node.host for node in world.state.admitted("shop/app")}
 
 
 def test_a_new_image_is_the_way_out_where_most_nodes_are_ill(cluster: Cluster) -> None:
