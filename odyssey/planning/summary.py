@@ -66,6 +66,19 @@ def _all(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     for name, wanted in sorted(after.wanted.items()):
         if before.wanted.get(name) != wanted:
             yield from (replace(one, detail=f"{one.detail}; after the update") for one in _put_off(after, wanted))
+    yield from _spared(before, after)
+
+
+def _spared(before: Snapshot, after: Snapshot) -> Iterator[Change]:
+    """What was to go after an update, and stays: the document that stands meanwhile has it either way."""
+    for name, wanted in sorted(before.wanted.items()):
+        if (wished := after.wished(name)) is None or wished == wanted:
+            continue
+        stays = {("network", network.key) for network in wished.networks.values()}
+        stays |= {(word, key) for kind, word in _OPENINGS for key in _intents(after, kind, [wished])}
+        stays -= {(one.kind, one.name) for one in _put_off(after, wished)}
+        stays &= {(one.kind, one.name) for one in _put_off(before, wanted)}
+        yield from (Change("~", kind, key, "is no longer taken away after the update") for kind, key in sorted(stays))
 
 
 def _put_off(snapshot: Snapshot, wanted: Platform) -> Iterator[Change]:
@@ -145,12 +158,21 @@ def _values(path: str, old: Any, new: Any) -> Iterator[str]:
         for name in sorted({*old, *new}):
             yield from _values(f"{path}.{name}", old.get(name), new.get(name))
     elif isinstance(old, list) and isinstance(new, list):
+        if len(old) != len(new) and (all(one in old for one in new) or all(one in new for one in old)):
+            # The others only move up or down.
+            yield from (f"{path}[{index}]{_plain(one)} removed" for index, one in enumerate(old) if one not in new)
+            yield from (f"{path}[{index}]{_plain(one)} added" for index, one in enumerate(new) if one not in old)
+            return
         for index, pair in enumerate(zip_longest(old, new)):
             yield from _values(f"{path}[{index}]", *pair)
     elif isinstance(old, Mapping | list) or isinstance(new, Mapping | list):
         yield f"{path} {'added' if old is None else 'removed' if new is None else 'changed'}"
     else:
         yield f"{path} {_value(old)} -> {_value(new)}"
+
+
+def _plain(entry: Any) -> str:
+    return "" if isinstance(entry, Mapping | list) else f" {entry}"
 
 
 def _pools(snapshot: Snapshot) -> dict[str, PoolState]:

@@ -194,3 +194,7 @@ def test_a_plan_tells_of_a_network_that_goes_only_after_an_update() -> None:
     ]  # fmt: skip
     assert "shop/db is not in the document: it goes after the update" in made.notes
     assert plan(world.state, apply_platform(document).goal(world.state)).changes == ()
+    back = shop()
+    back["networks"]["app"]["environment"] = {"NEW": "yes"}
+    spared = [(one.op, one.name) for one in world.wish(apply_platform(back)).changes if "no longer" in one.detail]
+    assert spared == [("~", "shop/db"), ("~", "shop/app -> shop/db")]

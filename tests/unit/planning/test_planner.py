@@ -60,6 +60,13 @@ def test_the_plan_of_an_inventory_names_each_value_that_differs() -> None:
     ]  # fmt: skip
 
 
+def test_the_plan_of_an_inventory_names_the_entry_of_a_list_that_goes() -> None:
+    changed = inventory()
+    del changed["hosts"]["h1"]["attachments"][0]
+    (change,) = plan(World().state, InventoryGoal(changed)).changes
+    assert change.detail == "hosts.h1.attachments[0] removed"
+
+
 def test_the_inventory_is_one_transaction_with_the_controller_alone() -> None:
     world = World(snapshot({}))
     made = world.wish(set_inventory(inventory()))
