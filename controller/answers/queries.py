@@ -67,6 +67,9 @@ class Queries:
                 return {"switches": self.switches()}
             case "connections":
                 return {**self._switches.connections(), "peers": await self._peers()}
+            case "ports":
+                devices = self._switches.connections()["switches"]
+                return {name: [one["port"] for one in device["ports"]] for name, device in devices.items()}
             case "standing":
                 return self.standing()
             case "intent":

@@ -75,6 +75,15 @@ def _port_faults(inventory: Inventory) -> Iterator[Fault]:
         uses.setdefault(port, path)
 
 
+def absent_ports(inventory: Inventory, snapshot: Snapshot) -> Iterator[str]:
+    """Ports that a connected switch lacks. That is no fault: they may come later, or by NETCONF with this inventory."""
+    switches = inventory.document["fabric"]["switches"]
+    for path, at in _ports(inventory):
+        has = snapshot.ports.get(at.switch)
+        if has and at.port not in has and "management" not in switches[at.switch]:
+            yield f"{at} ({path.removeprefix('$.')})"
+
+
 def _ports(inventory: Inventory) -> Iterator[tuple[str, SwitchPort]]:
     for number, (one, other) in enumerate(inventory.fabric.links):
         yield f"$.fabric.links[{number}].a", one

@@ -78,6 +78,8 @@ class Snapshot:
 
     `ending` are the nodes that are retired, and whose end their hosts have not told yet, each with its host.
 
+    `ports` are those that the connected switches have; they are asked for an inventory only.
+
     `cut` are hosts that nobody reaches although their agents answer, and how that is known.
 
     `avoid` are hosts and standby nodes that the plan does without, and why; `hidden` are the platforms of which whoever
@@ -99,6 +101,7 @@ class Snapshot:
     intended: Documents = field(default_factory=dict)
     maintenance: Mapping[str, Maintenance] = field(default_factory=dict)
     switches: frozenset[str] = frozenset()
+    ports: Mapping[str, frozenset[int]] = field(default_factory=dict)
     left: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     revisions: Mapping[str, Revision] = field(default_factory=dict)
     rollouts: Mapping[str, Rollout] = field(default_factory=dict)

@@ -228,7 +228,8 @@ class Engine:
         holdings = await ask(self._view.needs() | work.wish.needs)
         # Nobody else waits for a controller that hangs.
         switches = await self._questions.switches() if work.wish.asks_switches else frozenset()
-        return self._known(work, holdings, switches)
+        ports = await self._questions.ports() if work.wish.asks_ports else {}
+        return replace(self._known(work, holdings, switches), ports=ports)
 
     def _known(self, work: Work, holdings: Mapping[str, Holdings], switches: frozenset[str] = frozenset()) -> Snapshot:
         snapshot = self._view.snapshot(holdings, self._questions.present(), self._placed(), switches)

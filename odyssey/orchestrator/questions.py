@@ -173,6 +173,11 @@ class Questions:
         seen = (answer or {}).get("switches", {})
         return frozenset(name for name, switch in seen.items() if switch.get("connected"))
 
+    async def ports(self) -> dict[str, frozenset[int]]:
+        """The ports that each connected switch has, in the inventory or not; none if the controller does not answer."""
+        answer = await self.try_ask(CONTROLLER, "ports", {}) or {}
+        return {name: frozenset(numbers) for name, numbers in answer.items()}
+
     async def packets(self, switch: str, ports: Collection[int]) -> dict[int, int] | None:
         """Packets that each port of a switch has received and sent so far; None if nobody can tell."""
         answer = await self.try_ask(CONTROLLER, "switch_ports", {"switch": switch})

@@ -20,14 +20,15 @@ class Wish:
     """What a call wishes for, relative to a state that it does not know: `goal` makes it absolute.
 
     `goal` raises PlanRefused with every fault. `needs` is what the wish brings with it and hosts should be asked about;
-    `asks_switches` tells whether the plan depends on which switches are connected. Where it is `prompt`, hosts are
-    asked only if the goal says so.
+    `asks_switches` tells whether the plan depends on which switches are connected, `asks_ports` whether on the ports
+    that they have. Where it is `prompt`, hosts are asked only if the goal says so.
     """
 
     goal: Callable[[Snapshot], Goal]
     needs: Needs = field(default_factory=Needs)
     asks_switches: bool = False
     prompt: bool = False
+    asks_ports: bool = False
 
 
 def handle(call: Mapping[str, Any]) -> Wish:
@@ -48,4 +49,5 @@ def handle(call: Mapping[str, Any]) -> Wish:
             raise ServiceCallError(faults)
         if service.carries == "platform":
             needs = Needs.of(document["platform"], document["networks"].values())
-    return Wish(getattr(target, service.method), needs, service.asks_switches, service.prompt)
+    asks_ports = service.carries == "inventory"
+    return Wish(getattr(target, service.method), needs, service.asks_switches, service.prompt, asks_ports)

@@ -71,6 +71,9 @@ class Participants:
     async def switches(self) -> frozenset[str]:
         return frozenset({"sw1", "sw2"})
 
+    async def ports(self) -> dict[str, frozenset[int]]:
+        return {"sw1": frozenset({1, 2, 3, 101, 201})}
+
 
 class Images:
     """Every host has every image."""
@@ -187,6 +190,14 @@ async def test_what_an_undo_brings_back_has_its_names_hosts_and_volumes(world: W
     answer = await world.call("removePlatform", "rm", {"platform": "shop"}, atomic=True)
     assert answer["state"] == "failed" and answer["error"]["undone"] is True
     assert world.hosts() == before
+
+
+async def test_an_inventory_tells_of_a_port_that_a_connected_switch_lacks(world: World) -> None:
+    right = await world.call("setInventory", "a", {"document": inventory(3)}, dryRun=True)
+    wrong = await world.call("setInventory", "b", {"document": inventory(4)}, dryRun=True)
+    assert not right["plan"].get("notes")
+    (note,) = wrong["plan"]["notes"]
+    assert note.startswith("the switches have no port sw1:4 (hosts.h4.attachments[0]),")
 
 
 async def test_a_first_apply_that_starts_no_node_leaves_nothing(world: World) -> None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from odyssey.model.inventory import Inventory
-from odyssey.model.inventory_rules import inventory_faults
+from odyssey.model.inventory_rules import absent_ports, inventory_faults
 from odyssey.model.naming import network_document, place_document, pool_document
 from odyssey.model.places import known_places
 from odyssey.model.roster import Roster
@@ -18,7 +18,7 @@ from odyssey.planning.documents import intent
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.goals.maintenance import follow
 from odyssey.planning.netconf import device_faults
-from odyssey.planning.operations import RETURN, Draft
+from odyssey.planning.operations import RETURN, Draft, listed
 from odyssey.planning.steps import PlanRefused
 from rdmp.texts import plural
 
@@ -34,6 +34,9 @@ class InventoryGoal(Goal):
         before, inventory = builder.now.inventory, Inventory.parse(self.document)
         if faults := inventory_faults(inventory, builder.now) + device_faults(inventory):
             raise PlanRefused(*faults)
+        if absent := listed(absent_ports(inventory, builder.now)):
+            way = "name each port by its OpenFlow number"
+            builder.notes.append(f"the switches have no port {absent}, so nothing passes there; {way}")
         if before is None or before.document != self.document:
             draft = Draft("set the inventory", RETURN)
             draft.change("inventory", self.document)

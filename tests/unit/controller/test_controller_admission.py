@@ -195,6 +195,9 @@ async def test_a_switch_that_the_inventory_does_not_name_can_be_read_and_nothing
         """Nobody watches."""
 
     assert (await asked("flows"))["entries"] == []
+    rig.switches["sw3"].port(77, True)
+    await rig.settle()
+    assert 77 in (await rig.participant.call("ports", {}, untold))["sw3"]
     for method in ("probe", "verify", "switch_ports"):
         with pytest.raises(RpcError, match="switch sw3 is not in the inventory; there are: sw1, sw2"):
             await asked(method)
