@@ -15,6 +15,9 @@ from odyssey.model.revisions import PAUSED, UNDOING
 from odyssey.model.state import ADMITTED, STANDBY, NodeState
 from rdmp.texts import plural
 
+LAG = 3
+"""Checks by which a node may fall ill later than another one for the same cause."""
+
 
 class Kind(StrEnum):
     """What becomes of a node."""
@@ -114,8 +117,10 @@ def common_cause(outlook: Outlook, network: Network) -> str | None:
     """Why the trouble of a network's nodes is likely none of their own, so that others would have it too."""
     state = outlook.state
     nodes = state.admitted(network.key)
+    sick = [node for node in nodes if ails(outlook, node)]
     # Their checks are not in step: when the first has failed often enough, the others have only begun to.
-    sick = [node for node in nodes if ails(outlook, node) or outlook.sees(node).failures]
+    if all(outlook.sees(node).failures <= network.health["failures"] + LAG for node in sick):
+        sick = [node for node in nodes if node in sick or outlook.sees(node).failures]
     if len(sick) > 1 and 2 * len(sick) > len(nodes):
         return f"{len(sick)} of {len(nodes)} nodes of {network.key} are ill at once"
     if (needed := missing(outlook, network)) is not None:

@@ -193,8 +193,8 @@ def test_the_first_to_fall_ill_stays_while_the_others_begin_to_fail_too(cluster:
     cluster.seen["shop-app-1"] = NodeSeen(healthy=False, failures=3, reason="no answer")
     cluster.seen["shop-app-2"] = NodeSeen(healthy=False, failures=2, reason="no answer")
     assert decide(cluster.look()).goals == ()
-    del cluster.seen["shop-app-2"]
-    assert isinstance(decide(cluster.look()).goals[0].goal, WithdrawGoal)
+    cluster.seen["shop-app-1"] = NodeSeen(healthy=False, failures=7, reason="no answer")
+    assert isinstance(decide(cluster.look()).goals[0].goal, WithdrawGoal), "the other one only flaps"
 
 
 def test_an_update_waits_for_a_user_that_cannot_be_told_of_new_nodes() -> None:
