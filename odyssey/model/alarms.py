@@ -146,6 +146,8 @@ def _away(sight: Sight, host: str, *, cut: bool) -> Alarm:
         return _lost(sight, host, lost, more)
     what = "is away, and its cables are dead" if cut else "is unmanaged: its agent is not connected"
     remedy = "look at its power" if cut else f"on {host}: systemctl restart odyssey-agent; journalctl -u odyssey-agent"
+    if not cut and sight.nodes_on(host):
+        remedy += "; until then its nodes know only their old neighbours"
     if waiting:
         remedy += f"; if it never comes back: {_given_up(waiting[0])}"
     return _of_host(sight, host, f"{host} {what}{_carries(sight, host)}{waits}", remedy, lost=cut, more=more)
