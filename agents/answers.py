@@ -4,8 +4,8 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
@@ -19,11 +19,13 @@ from agents.spec import NodeSpec
 from agents.table import NodeTable
 from agents.vault import METHODS, SecretError, Vault
 from rdmp.checkup import unreached
+from rdmp.frames import FrameError, parse
 from rdmp.rpc import ProgressSender, RpcError, check_call
 from schemas import SchemaError
 
 Json = Mapping[str, Any]
 DRAIN_LIMIT = 3.0  # seconds for one answer to whether a node may end: the whole host is asked at once
+_ADDRESS = re.compile(r"[0-9A-Fa-f.:]{2,45}")
 
 _log = logging.getLogger(__name__)
 
@@ -163,13 +165,13 @@ class Answers:
             try:
                 async with self._commands:
                     if node.spec.metrics is None and node.spec.control is not None:
-                        return await self._driver.control(node.spec, "metrics", {}, node.spec.control.timeout)
-                    found: Json = json.loads(await self._driver.metrics(node.spec))
+                        return _counts(await self._driver.control(node.spec, "metrics", {}, node.spec.control.timeout))
+                    found = parse((await self._driver.metrics(node.spec)).encode())
                 schemas.check("agent-answers#/$defs/metrics", found)
-            except (NodeError, ValueError, SchemaError) as error:
+            except (NodeError, FrameError, SchemaError) as error:
                 _log.warning("node %s does not tell how its neighbours answer: %s", name, error)
                 return None
-            return found
+            return _counts(found)
 
         told = dict(zip(names, await asyncio.gather(*map(one, names)), strict=True))
         return {name: found for name, found in told.items() if found is not None}
@@ -195,6 +197,17 @@ class Answers:
         except NodeError as error:
             return {"why": error.reason}
         return {"why": told["why"]} if "why" in told else {}
+
+
+def _counts(found: Json) -> Json:
+    """Of a node's answer only what was agreed: the rest may be what no message can hold, or odysseyd hangs up at."""
+
+    def plain(count: Json) -> Json:
+        return {"requests": count["requests"], "errors": count["errors"]}
+
+    own = {"own": plain(found["own"])} if "own" in found else {}
+    others = {whom: plain(count) for whom, count in found.get("neighbours", {}).items() if _ADDRESS.fullmatch(whom)}
+    return {**own, "neighbours": others} if "neighbours" in found else own
 
 
 async def _reach(params: Json) -> Json:

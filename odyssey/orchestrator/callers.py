@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Any
 
 from odyssey.deciding.canary import Answers
@@ -25,13 +25,14 @@ class _Tally:
         """What all callers have heard from one address."""
         return Answers.of(sums for (_, whom), sums in self._sums.items() if whom == address)
 
-    def add(self, told: Mapping[str, Any], what: str) -> None:
+    def add(self, told: Mapping[str, Any], what: str, judged: Container[str]) -> None:
+        """Take what nodes tell of those that are `judged`. Their programs wrote it, and may have added anything."""
         for caller, counts in told.items():
             answered = counts.get("neighbours", {}) if what == "neighbours" else {caller: counts.get("own")}
             for whom, count in answered.items():
-                if count is None:
+                if count is None or whom not in judged:
                     continue
-                key, now = (caller, whom), Answers(**count)
+                key, now = (caller, whom), Answers(count["requests"], count["errors"])
                 last = self._last.get(key, now)
                 if now.requests < last.requests or now.errors < last.errors:
                     last = Answers()
@@ -60,10 +61,10 @@ class Callers:
             callers = [node for other in state.dependents(key) for node in _counting(state, other)]
             nodes = {str(node.address): node.name for node in state.nodes_of(key)}
             if callers:
-                tally.add(await self._ask(callers), "neighbours")
+                tally.add(await self._ask(callers), "neighbours", nodes)
             else:  # nobody reports of it but itself
-                tally.add(await self._ask(list(_counting(state, key))), "own")
                 nodes = {name: name for name in nodes.values()}
+                tally.add(await self._ask(list(_counting(state, key))), "own", nodes)
             for address, name in nodes.items():
                 found[name] = tally.of(address)
         return found
@@ -74,7 +75,8 @@ class Callers:
         for node in nodes:
             by_host[node.host].append(node.name)
         told = await each(by_host, lambda host: self._questions.try_ask(host, "metrics", {"nodes": by_host[host]}))
-        return {name: counts for answer in told.values() if answer is not None for name, counts in answer.items()}
+        # A host speaks of its own nodes only.
+        return {node.name: counts for node in nodes if (counts := (told[node.host] or {}).get(node.name)) is not None}
 
 
 def _counting(state: Snapshot, key: str) -> Iterator[NodeState]:

@@ -159,3 +159,22 @@ async def test_a_canary_is_judged_by_what_programs_count_on_their_channel(stage:
     counted = {"neighbours": {"172.16.20.3": {"requests": 10, "errors": 1}}}
     stage.driver.answers["metrics"] = counted
     assert await stage.participant.call("metrics", {"nodes": [NODE]}, ignored) == {NODE: counted}
+
+
+@pytest.mark.parametrize(
+    ("printed", "told"),
+    [
+        ("[" * 60000, None),
+        ('{"app": {"a": NaN}}', None),
+        ('{"x": "\\ud800"}', None),
+        (f'{{"own": {{"requests": 1, "errors": {10**400}}}}}', None),
+        ('{"x": ' + "[" * 63 + "]" * 63 + "}", {}),
+        ('{"neighbours": {"[[[": {"requests": 1, "errors": 0}}}', {"neighbours": {}}),
+        ('{"own": {"requests": 1, "errors": 0, "seconds": 3}}', {"own": {"requests": 1, "errors": 0}}),
+    ],
+    ids=["endless", "nan", "surrogate", "huge", "deep", "no address", "more"],
+)
+async def test_of_what_a_program_prints_only_its_counts_leave_the_host(stage: Stage, printed: str, told: Any) -> None:
+    await stage.add("t1", metrics={"command": ["/metrics"], "timeout": 1})
+    stage.driver.printed[NODE] = printed
+    assert (await stage.participant.call("metrics", {"nodes": [NODE]}, ignored)).get(NODE) == told

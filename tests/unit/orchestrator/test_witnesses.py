@@ -170,3 +170,19 @@ async def test_a_new_canary_begins_without_the_errors_of_the_one_before(script: 
         found = await callers.answers(replace(state, rollouts=first))
     assert found["shop-app-1"] == Answers(1000, 1000)
     assert (await callers.answers(replace(state, rollouts=second)))["shop-app-1"] == Answers()
+
+
+async def test_a_canary_is_judged_by_the_agreed_fields_and_by_the_host_of_each_node(script: Script) -> None:
+    state = running(platform({"app": network(1, count=2, metrics={"command": ["/metrics"]})})).state
+    state = replace(state, rollouts={"shop/app": Rollout(1, 2, 2, "canary", judged=False)})
+    first, second = sorted(state.nodes_of("shop/app"), key=lambda node: node.host)
+    callers = Callers(cast(Questions, script))
+
+    async def try_ask(host: str, *_: Any) -> Any:
+        count = {"own": {"requests": requests, "errors": requests if host == second.host else 0, "seconds": 1}}
+        return dict.fromkeys((first.name, second.name), count)
+
+    script.try_ask = try_ask  # type: ignore[method-assign, assignment]
+    for requests in (0, 10):  # noqa: B007
+        found = await callers.answers(state)
+    assert found == {first.name: Answers(10, 0), second.name: Answers(10, 10)}
