@@ -24,7 +24,7 @@ from schemas import SchemaError
 Json = Mapping[str, Any]
 ANSWER_LIMIT = 1 << 17  # bytes of an answer: to read and check it holds up everybody
 ASK_LIMIT = 1 << 20  # bytes of a question
-SHOWN = 500  # characters of what is wrong with an answer
+SHOWN = 500  # characters of a node's words or faults: those of all nodes of a host go into one message
 CHUNK = 1 << 16  # bytes that are read at once
 LOOK_INTERVAL = 2.0  # seconds between two looks at who has still to be told
 
@@ -53,12 +53,12 @@ async def ask(control: Control, namespace: Namespace, method: str, params: Json,
     try:
         schemas.check("node-call", answer)
         if "error" in answer:
-            raise NodeFault(str(answer["error"]["message"]))
+            raise NodeFault(str(answer["error"]["message"])[:SHOWN])
         schemas.check(f"node-call#/$defs/{method}", answer["result"])
     except SchemaError as error:
         raise NodeFault(f"{where} answered {method} with something else than agreed: {str(error)[:SHOWN]}") from error
     result: Json = answer["result"]
-    return result
+    return {**result, "why": result["why"][:SHOWN]} if method == "drain" and "why" in result else result
 
 
 async def _exchange(connection: socket.socket, port: int, request: Json) -> Json:

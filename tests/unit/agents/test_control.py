@@ -92,6 +92,15 @@ async def test_what_a_node_answers_is_checked(sent: bytes, told: str) -> None:
             await asked(port, "drain")
 
 
+async def test_the_words_of_a_node_are_cut_short() -> None:
+    """Those of all nodes of a host go into one message."""
+    async with answering(encode({"id": 1, "error": {"message": "[" * 5000}}, 1 << 20)) as port:
+        with pytest.raises(NodeFault, match=r"^\[{500}$"):
+            await asked(port, "health")
+    async with answering(encode({"id": 1, "result": {"why": "[" * 5000}}, 1 << 20)) as port:
+        assert await asked(port, "drain") == {"why": "[" * 500}
+
+
 @pytest.mark.parametrize(
     ("sent", "told"), [(None, "did not answer drain within 0.1 s"), (b"", "without an answer|reset by peer")]
 )
