@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Container, Iterator, Mapping
 from typing import Any
@@ -12,6 +13,9 @@ from odyssey.model.revisions import CANARY
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, NodeState
 from odyssey.orchestrator.questions import Questions, each
+
+PROMPT_SECONDS = 0.3
+"""How long a look waits for counts; later ones serve the next. A slow program must not hold up all platforms."""
 
 
 class _Tally:
@@ -51,23 +55,29 @@ class Callers:
     def __init__(self, questions: Questions) -> None:
         self._questions = questions
         self._tallies: dict[tuple[str, int], _Tally] = {}  # by network and revision
+        self._asking: asyncio.Task[None] | None = None
 
     async def answers(self, state: Snapshot) -> Mapping[str, Answers]:
         """How each node of the networks with a canary has answered so far."""
         tried = [(key, state.rollout(key).to) for key in state.networks if state.rollout(key).state == CANARY]
         self._tallies = {canary: self._tallies.get(canary, _Tally()) for canary in tried}
-        found: dict[str, Answers] = {}
-        for (key, _), tally in self._tallies.items():
-            callers = [node for other in state.dependents(key) for node in _counting(state, other)]
-            nodes = {str(node.address): node.name for node in state.nodes_of(key)}
-            if callers:
-                tally.add(await self._ask(callers), "neighbours", nodes)
+        if self._asking is None and self._tallies:
+            self._asking = asyncio.create_task(self._count(state, self._tallies), name="counts of callers")
+            await asyncio.wait([self._asking], timeout=PROMPT_SECONDS)
+        if self._asking is not None and self._asking.done():
+            ended, self._asking = self._asking, None
+            ended.result()
+        return {
+            name: tally.of(whom)
+            for (key, _), tally in self._tallies.items() for whom, name in _judged(state, key).items()
+        }  # fmt: skip
+
+    async def _count(self, state: Snapshot, tallies: Mapping[tuple[str, int], _Tally]) -> None:
+        for (key, _), tally in tallies.items():
+            if callers := _callers(state, key):
+                tally.add(await self._ask(callers), "neighbours", _judged(state, key))
             else:  # nobody reports of it but itself
-                nodes = {name: name for name in nodes.values()}
-                tally.add(await self._ask(list(_counting(state, key))), "own", nodes)
-            for address, name in nodes.items():
-                found[name] = tally.of(address)
-        return found
+                tally.add(await self._ask(list(_counting(state, key))), "own", _judged(state, key))
 
     async def _ask(self, nodes: list[NodeState]) -> Mapping[str, Any]:
         """What nodes count, by their names; those whose agents do not answer are missing."""
@@ -77,6 +87,16 @@ class Callers:
         told = await each(by_host, lambda host: self._questions.try_ask(host, "metrics", {"nodes": by_host[host]}))
         # A host speaks of its own nodes only.
         return {node.name: counts for node in nodes if (counts := (told[node.host] or {}).get(node.name)) is not None}
+
+
+def _callers(state: Snapshot, key: str) -> list[NodeState]:
+    return [node for other in state.dependents(key) for node in _counting(state, other)]
+
+
+def _judged(state: Snapshot, key: str) -> dict[str, str]:
+    """The nodes of a network by what they are counted under: their addresses, or without callers their names."""
+    called = bool(_callers(state, key))
+    return {str(node.address) if called else node.name: node.name for node in state.nodes_of(key)}
 
 
 def _counting(state: Snapshot, key: str) -> Iterator[NodeState]:

@@ -24,6 +24,7 @@ from rdmp.rpc import RpcTimeout
 from tests.unit.controller import samples
 from tests.unit.model.test_alarms import H2, documents
 from tests.unit.planning.worlds import network, opening, platform, running
+from tests.waiting import PATIENCE
 
 
 class Script:
@@ -186,3 +187,20 @@ async def test_a_canary_is_judged_by_the_agreed_fields_and_by_the_host_of_each_n
     for requests in (0, 10):  # noqa: B007
         found = await callers.answers(state)
     assert found == {first.name: Answers(10, 0), second.name: Answers(10, 10)}
+
+
+async def test_a_node_that_is_slow_to_count_holds_up_no_look(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("odyssey.orchestrator.callers.PROMPT_SECONDS", 0.01)
+    state = running(platform({"app": network(1, metrics={"command": ["/metrics"]})})).state
+    state = replace(state, rollouts={"shop/app": Rollout(1, 2, 2, "canary", judged=False)})
+    callers, asked, late = Callers(cast(Questions, script)), [], asyncio.Event()
+
+    async def try_ask(host: str, *_: Any) -> None:
+        asked.append(host)
+        await late.wait()
+
+    script.try_ask = try_ask  # type: ignore[method-assign, assignment]
+    for _ in range(2):
+        assert await asyncio.wait_for(callers.answers(state), PATIENCE) == {"shop-app-1": Answers()}
+    assert len(asked) == 1
+    late.set()
