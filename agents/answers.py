@@ -17,6 +17,7 @@ from agents.driver import HostDriver, NodeError, NodeFacts
 from agents.metrics.sampler import Sampler
 from agents.spec import NodeSpec
 from agents.table import NodeTable
+from agents.turns import Turns
 from agents.vault import METHODS, SecretError, Vault
 from rdmp.checkup import unreached
 from rdmp.frames import FrameError, parse
@@ -46,7 +47,8 @@ class Answers:
         self._table = table
         self._host = host
         self._used = used
-        self._commands = asyncio.Semaphore(parallel)
+        self._commands = Turns(parallel)
+        self._counting: set[str] = set()  # nodes that have not answered the last question for their counts
 
     async def call(self, method: str, params: Json, progress: ProgressSender) -> Json:
         """Answer one question. Raises RpcError."""
@@ -160,10 +162,11 @@ class Answers:
 
         async def one(name: str) -> Json | None:
             node = self._table.committed(name)
-            if node is None or (node.spec.metrics is None and node.spec.control is None):
+            if node is None or name in self._counting or (node.spec.metrics is None and node.spec.control is None):
                 return None
+            self._counting.add(name)
             try:
-                async with self._commands:
+                async with self._commands.take():
                     if node.spec.metrics is None and node.spec.control is not None:
                         return _counts(await self._driver.control(node.spec, "metrics", {}, node.spec.control.timeout))
                     found = parse((await self._driver.metrics(node.spec)).encode())
@@ -171,6 +174,8 @@ class Answers:
             except (NodeError, FrameError, SchemaError) as error:
                 _log.warning("node %s does not tell how its neighbours answer: %s", name, error)
                 return None
+            finally:
+                self._counting.discard(name)
             return _counts(found)
 
         told = dict(zip(names, await asyncio.gather(*map(one, names)), strict=True))
@@ -180,7 +185,7 @@ class Answers:
         async def one(name: str) -> Json:
             node = self._table.committed(name)
             cluster = () if node is None or node.spec.control is None else node.spec.peers
-            async with self._commands:
+            async with self._commands.take():
                 found = await self._driver.connections(name, cluster)
                 said = {} if node is None else await self._said(node.spec)
             return {"inbound": found.inbound, "outbound": found.outbound, **said}

@@ -24,6 +24,7 @@ from agents.restore import Publish, Restorer
 from agents.spec import Committed, Health, NodeSpec, Operation
 from agents.streams import Streams
 from agents.table import NODE_PREFIX, REVISION_KEY, NodeTable, Seen
+from agents.turns import Turns
 from agents.vault import Vault
 from agents.watch import HealthWatch
 from rdmp.participant import Effect, Participant, Refused, Transaction
@@ -70,9 +71,9 @@ class AgentParticipant(Participant):
         self._aborted: OrderedDict[str, Operation] = OrderedDict()
         self._avoided: tuple[str, ...] = ()
         self._used: dict[str, str] = {}
-        self._starts = asyncio.Semaphore(self._limits.parallel_starts)
+        self._starts = Turns(self._limits.parallel_starts, long=True)
         self._keeps = asyncio.Semaphore(self._limits.parallel_starts)  # a node that is ready waits for no start
-        self._commands = asyncio.Semaphore(self._limits.parallel_commands)
+        self._commands = Turns(self._limits.parallel_commands)
         self.restorer = Restorer(
             driver,
             self._table,
@@ -207,7 +208,7 @@ class AgentParticipant(Participant):
 
     async def _start_now(self, spec: NodeSpec, tx: str) -> Json:
         loop = asyncio.get_running_loop()
-        async with self._starts:
+        async with self._starts.take():
             begun = loop.time()
             facts = await self._driver.start(spec, tx)
             started = loop.time()
@@ -325,7 +326,7 @@ class AgentParticipant(Participant):
         return _effect(await asyncio.gather(*(self._tell(name, files[name]) for name in sorted(files))))
 
     async def _tell(self, name: str, document: Json) -> _Done:
-        async with self._table.locked(name), self._commands:
+        async with self._table.locked(name), self._commands.take():
             node = self._table.committed(name)
             if node is None:
                 return _Done(degraded=f"node {name} is not on host {self._host}")
@@ -413,7 +414,7 @@ class AgentParticipant(Participant):
 
     async def _discard(self, spec: NodeSpec, tx: str) -> bool:
         """Remove a node of an aborted transaction; False if it stays, because it is or was committed."""
-        async with self._table.locked(spec.node), self._starts:
+        async with self._table.locked(spec.node), self._starts.take():
             if self._table.committed(spec.node) is not None:
                 return False
             if spec.control is not None and (await self._driver.nodes()).get(spec.node, NodeFacts()).tx == tx:

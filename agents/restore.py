@@ -19,6 +19,7 @@ from agents.driver import HostDriver, HostUnreachable, NodeError, NodeEvent
 from agents.exits import OUT_OF_MEMORY, how_ended
 from agents.health import Probe
 from agents.table import Mishap, NodeTable, Seen
+from agents.turns import Turns
 
 _ALL = ""
 LOOK_SECONDS = 5.0  # that the engine gets to tell how a node is, beside the health check itself
@@ -53,7 +54,7 @@ class Restorer:
         self._publish = publish
         self._sweep = sweep
         self._interval = interval
-        self._parallel = asyncio.Semaphore(parallel)
+        self._parallel = Turns(parallel, long=True)
         self._wake = asyncio.Event()
         self._due: set[str] = set()
         self._busy: set[str] = set()  # nodes that somebody looks at already
@@ -110,7 +111,7 @@ class Restorer:
     async def _node(self, name: str) -> None:
         if self._table.wanted(name) is None:
             return  # it is being stopped, which may take long: nobody waits for its lock
-        async with self._parallel, self._table.locked(name):
+        async with self._parallel.take(), self._table.locked(name):
             node = self._table.wanted(name)
             if node is None:
                 return

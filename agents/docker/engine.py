@@ -28,10 +28,12 @@ import requests
 from agents.docker.processes import send
 from agents.namespace import finished
 from agents.shared import SharedReads
+from agents.turns import Turns
 
 T = TypeVar("T")
 LOG_LIMIT = 256 * 1024  # bytes of log that one call returns
 EXEC_OUTPUT_LIMIT = 64 * 1024  # bytes of a command's output that are kept
+EXEC_THREADS = 512  # commands that run at once, with those that take long
 EXEC_POLL = 0.2  # seconds of silence after which a command's state is asked for
 EXEC_PAUSE = 0.01  # seconds between two looks at a command that has closed its output, or whose time is over
 _LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
@@ -94,7 +96,8 @@ class DockerEngine:
         self._connecting = threading.Lock()
         self._reads = SharedReads()
         self._calls = ThreadPoolExecutor(self.limits.calls, "docker")
-        self._commands = ThreadPoolExecutor(self.limits.commands, "docker-exec")
+        self._commands = ThreadPoolExecutor(EXEC_THREADS, "docker-exec")
+        self._turns = Turns(self.limits.commands)
         # A program may take minutes to end well; nothing else waits for it.
         self._stops = ThreadPoolExecutor(self.limits.stops, "docker-stop")
 
@@ -291,11 +294,12 @@ class DockerEngine:
 
     async def execute(self, container: str, command: Sequence[str], timeout: float) -> CommandResult:
         """Run a command in a container; after `timeout` seconds it is killed."""
-        return await self._in(
-            self._commands,
-            f"run {command[0]} in container {container}",
-            lambda client: _execute(client, container, command, timeout),
-        )
+        async with self._turns.take():
+            return await self._in(
+                self._commands,
+                f"run {command[0]} in container {container}",
+                lambda client: _execute(client, container, command, timeout),
+            )
 
 
 def _pull(client: Any, reference: str, limit: float, login: Login | None) -> None:

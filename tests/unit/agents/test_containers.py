@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 import resource
 import socket
+import threading
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -18,6 +20,7 @@ from agents.docker.node import NodeContainers
 from agents.docker.volumes import declared_volumes
 from agents.driver import NodeError, NodeEvent
 from tests.unit.agents.documents import spec
+from tests.waiting import PATIENCE
 
 OWNER = Owner("lab", "h1")
 PATHS = Paths(Path("/n/run"), Path("/n/hosts"), Path("/n/resolv.conf"), {"/run/secrets/key": Path("/s/key")})
@@ -248,3 +251,17 @@ def test_a_command_is_read_while_a_thousand_files_are_open() -> None:
 def test_a_command_whose_time_is_over_before_it_begins_is_waited_for() -> None:
     client = Commands({"Running": True}, {"Running": True}, {"Running": False})
     assert _execute(client, "c", ["sh"], 0.0).code == 4
+
+
+async def test_commands_that_hang_keep_no_other_from_running(monkeypatch: pytest.MonkeyPatch) -> None:
+    ended = threading.Event()
+    monkeypatch.setattr("agents.turns.SHORT_SECONDS", 0.01)
+    monkeypatch.setattr(DockerEngine, "_connected", lambda _: None)
+    monkeypatch.setattr("agents.docker.engine._execute", lambda _, node, *__: node == "well" or ended.wait(PATIENCE))
+    engine = DockerEngine("unix:///nowhere")
+    hanging = asyncio.gather(*(engine.execute("ill", ["sleep"], 3600) for _ in range(engine.limits.commands)))
+    await asyncio.sleep(0)
+    await engine.execute("well", ["true"], 1)
+    ended.set()
+    assert all(await hanging)
+    engine.close()

@@ -15,7 +15,7 @@ from rdmp.participant import Refused
 from tests.unit.agents.documents import document, neighbours, operation
 from tests.unit.agents.fake_driver import FakeDriver
 from tests.unit.agents.test_participant import Stage, ignored
-from tests.waiting import PATIENCE
+from tests.waiting import PATIENCE, until
 
 NODE = "shop-app-3"
 HEALTH = {"type": "control", "interval": 0.01, "deadline": 0.2}
@@ -178,3 +178,48 @@ async def test_of_what_a_program_prints_only_its_counts_leave_the_host(stage: St
     await stage.add("t1", metrics={"command": ["/metrics"], "timeout": 1})
     stage.driver.printed[NODE] = printed
     assert (await stage.participant.call("metrics", {"nodes": [NODE]}, ignored)).get(NODE) == told
+
+
+async def test_nodes_that_hang_keep_no_other_from_starting_or_being_told_or_restored(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("agents.turns.LONG_SECONDS", 0.01)
+    monkeypatch.setattr("agents.turns.SHORT_SECONDS", 0.01)
+    stage, names = Stage(FakeDriver()), [f"shop-app-{number}" for number in range(1, 10)]
+    for name in names:
+        await stage.add(f"t-{name}", name)
+    never = stage.driver.probing = asyncio.Event()
+    told = []
+
+    async def hang(spec: Any) -> None:
+        told.append(spec.node)
+        await never.wait()
+
+    monkeypatch.setattr(stage.driver, "neighbours", hang)
+    files = {name: neighbours(name, 9) for name in names}
+    for work, begun in (
+        (stage.participant.restorer.restore, lambda: stage.driver.probes == len(names)),
+        (lambda: stage.commit(stage.tx("t2", operation(neighbours={"files": files})), "neighbours"),
+         lambda: len(told) == len(names)),
+        (lambda: stage.participant.prepare(stage.tx("t3", operation([document(f"{name}0") for name in names]))),
+         lambda: stage.driver.probes == len(names)),
+    ):  # fmt: skip
+        stage.driver.probes = 0
+        working = asyncio.ensure_future(work())
+        await until(begun, "each node has had its turn")
+        working.cancel()
+        await asyncio.wait([working])
+
+
+async def test_a_node_is_not_asked_for_its_counts_again_while_it_hangs(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await stage.add("t1", metrics={"command": ["/metrics"], "timeout": 3600})
+    printed = asyncio.get_running_loop().create_future()
+    asked = asyncio.Event()
+    monkeypatch.setattr(stage.driver, "metrics", lambda _: asked.set() or printed)
+    first = asyncio.create_task(stage.participant.call("metrics", {"nodes": [NODE]}, ignored))
+    await asked.wait()
+    assert await asyncio.wait_for(stage.participant.call("metrics", {"nodes": [NODE]}, ignored), PATIENCE) == {}
+    printed.set_result("{}")
+    assert await first == await stage.participant.call("metrics", {"nodes": [NODE]}, ignored) == {NODE: {}}
