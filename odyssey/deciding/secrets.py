@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from odyssey.model.secrets import Secret, number
@@ -63,8 +63,16 @@ def _bring(
 ) -> Iterator[Bring]:
     for host in hosts & here.keys():
         for version in sorted(wanted - here[host]):
-            if (giver := next((one for one, versions in here.items() if version in versions), None)) is not None:
-                yield Bring(key, version, giver, host)
+            if (found := giver([one for one, versions in here.items() if version in versions], hosts)) is not None:
+                yield Bring(key, version, found, host)
+
+
+def giver(holders: Collection[str], entitled: Collection[str]) -> str | None:
+    """Who of those that say they have a version hands it on.
+
+    Any host can say so, and nobody can tell a forged value. So one that may not have the secret is the last resort.
+    """
+    return min(holders, key=lambda host: (host not in entitled, host), default=None)
 
 
 def _forget(

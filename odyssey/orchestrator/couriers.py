@@ -8,11 +8,12 @@ import logging
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from odyssey.deciding.secrets import Bring, Forget, Held, errands
+from odyssey.deciding.secrets import Bring, Forget, Held, errands, giver
 from odyssey.model.holdings import secret_key
 from odyssey.model.sight import Silence
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.questions import Questions, each
+from odyssey.planning.secrets import may_have, uses
 from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
 
@@ -70,8 +71,12 @@ class Couriers:
         missing = [one for one in sorted(wanted) if one[2] not in held.get(one[0], {}).get(one[1], ())]
         if missing:
             everywhere = await self.held(self._questions.agents())
-            givers = {(key, one): host for host, has in everywhere.items() for key, all_ in has.items() for one in all_}
-            found = [Bring(key, one, givers[key, one], host) for host, key, one in missing if (key, one) in givers]
+            snapshot = self._view.snapshot({}, self._questions.present(), {})
+            known, found = uses(snapshot), []
+            for host, key, version in missing:
+                holders = [one for one, has in everywhere.items() if version in has.get(key, ())]
+                if (source := giver(holders, may_have(snapshot, key, known.get(key)) or ())) is not None:
+                    found.append(Bring(key, version, source, host))
             await asyncio.gather(*map(self._run, found))
 
     async def certificates(self) -> dict[str, Mapping[str, Any]]:

@@ -62,12 +62,14 @@ def may_have(snapshot: Snapshot, key: str, use: Use | None) -> frozenset[str] | 
 
 
 def receivers(snapshot: Snapshot, key: str, holders: Collection[str]) -> frozenset[str]:
-    """The hosts that get a new value of a secret; `holders` have one before."""
+    """The hosts that get a new value of a secret; `holders` say that they have one before, which any host can."""
     hosts = may_have(snapshot, key, uses(snapshot).get(key))
     if hosts is not None:
         return hosts
     known = sorted(snapshot.inventory.hosts) if snapshot.inventory is not None else []
-    return frozenset(holders) or frozenset([host for host in known if host in snapshot.present][:SPARE])
+    secret = snapshot.secrets.get(key)
+    believed = frozenset(holders).intersection(known) if secret is not None and not secret.removed else frozenset()
+    return believed or frozenset([host for host in known if host in snapshot.present][:SPARE])
 
 
 def versions(snapshot: Snapshot, network: Network) -> dict[str, str]:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from odyssey.deciding.secrets import Bring, Forget, errands
 from odyssey.model.inventory import Inventory
@@ -11,6 +12,7 @@ from odyssey.model.platform import Platform
 from odyssey.model.revisions import Revision
 from odyssey.model.secrets import Secret
 from odyssey.model.snapshot import Snapshot
+from odyssey.planning.secrets import receivers
 from tests.integration.orchestra import INVENTORY, PLATFORM
 
 KEY = "shop/db-password"
@@ -62,3 +64,13 @@ def test_a_removed_secret_is_forgotten_by_all_but_not_what_somebody_is_setting()
 
 def test_a_secret_of_which_the_state_knows_nothing_is_left_alone() -> None:
     assert set(errands(snapshot(), {"h1": {"shop/other": [NEW]}})) == set()
+
+
+def test_a_host_that_may_not_have_it_is_not_asked_while_another_has_it() -> None:
+    assert run(snapshot(), {"h1": [NEW], "h2": [NEW], "h3": []}) == {Bring(KEY, NEW, "h2", "h3")}
+
+
+def test_a_host_gets_no_value_by_saying_that_it_has_one_of_a_secret_that_is_not_set() -> None:
+    state = replace(snapshot(named=False), present=frozenset({"h1", "h2", "stranger"}))
+    assert receivers(state, KEY, ["h3", "stranger"]) == {"h3"}
+    assert receivers(replace(state, secrets={}), KEY, ["h3", "stranger"]) == {"h1", "h2"}
