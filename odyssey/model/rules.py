@@ -40,6 +40,7 @@ def platform_faults(platform: Platform, snapshot: Snapshot) -> tuple[Fault, ...]
     found += reference_faults(platform, snapshot)
     found += label_faults(platform, snapshot.inventory)
     found += _clashes(platform, snapshot)
+    found += _task_clashes(platform, snapshot)
     return by_path(found)
 
 
@@ -148,6 +149,19 @@ def _clashes(platform: Platform, snapshot: Snapshot) -> Iterator[Fault]:
         if (namesake := names.get(f"{network.platform}-{network.name}")) is not None:
             path = network_path(network.name)
             yield fault(path, network.name, f"another name: nodes would be called like those of {namesake}")
+
+
+def _task_clashes(platform: Platform, snapshot: Snapshot) -> Iterator[Fault]:
+    """Tasks whose nodes would have one name: each would wait for the other, and their logs go by that name."""
+    others = (one for one in (*snapshot.platforms.values(), *snapshot.wanted.values()) if one.name != platform.name)
+    owners: dict[str, str] = {}
+    for network in (network for one in (*others, platform) for network in one.networks.values()):
+        for task in network.tasks:
+            name = task_node(network.platform, network.name, task.name)
+            if network.platform == platform.name and name in owners:
+                expected = f"another name: its node would be called like that of a task of {owners[name]}"
+                yield fault(network_path(network.name, "tasks", task.name), task.name, expected)
+            owners[name] = snapshot.told(network.platform, network.key)
 
 
 def change_faults(platform: Platform, snapshot: Snapshot) -> tuple[Fault, ...]:

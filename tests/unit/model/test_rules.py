@@ -185,6 +185,15 @@ def test_node_names_stay_unique_in_the_cluster() -> None:
     assert "nodes would be called like those of another platform" in found["$.networks.c"]
 
 
+def test_the_nodes_of_tasks_stay_unique_in_the_cluster() -> None:
+    theirs = platform({"db": network(1, tasks={"migrate": {"command": ["x"]}})}, "shop-eu")
+    mine = platform({"eu": network(2, tasks={"db-migrate": {"command": ["x"]}})}, "shop")
+    state, path = with_platforms(theirs), "$.networks.eu.tasks.db-migrate"
+    assert faults(theirs, state) == {}
+    assert faults(mine, state)[path].endswith("like that of a task of shop-eu/db")
+    assert faults(mine, replace(state, hidden=frozenset({"shop-eu"})))[path].endswith("a task of another platform")
+
+
 def test_node_names_fit_a_host_name() -> None:
     found = faults(platform({"n" * 31: network(1)}, "p" * 31))
     assert "at most 56 characters" in found[f"$.networks.{'n' * 31}"]
