@@ -66,6 +66,7 @@ class Script:
 @pytest.fixture
 def script(monkeypatch: pytest.MonkeyPatch) -> Script:
     monkeypatch.setattr(witnesses, "START_SECONDS", 0.0)
+    monkeypatch.setattr("odyssey.orchestrator.callers.PROMPT_SECONDS", PATIENCE)
     return Script()
 
 
