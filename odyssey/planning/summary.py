@@ -88,7 +88,7 @@ def _put_off(snapshot: Snapshot, wanted: Platform) -> Iterator[Change]:
     for network in leaving:
         yield Change("-", "network", network.key, _network_text((network, snapshot.networks[network.key].count)))
     for kind, word in _OPENINGS:
-        yield from _compare(word, *(_intents(snapshot, kind, [one]) for one in (standing, wanted)), _ports_text)
+        yield from _compare(word, _intents(snapshot, kind, [standing]), _intents(snapshot, kind, [wanted]), _ports_text)
     for network in leaving:
         yield from (Change("-", "node", node.name, _node_text(node)) for node in snapshot.nodes_of(network.key))
 

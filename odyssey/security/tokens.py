@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from odyssey.security.ca import CaError, subject_uri
 from odyssey.state.tokens import TokenRecord, TokenStore
 from rdmp.revocation import FIRST_SERIES, Revoked
-from rdmp.roles import JOINING_ROLES
+from rdmp.roles import JOINING_ROLES, name_fault
 from rdmp.rpc import RpcError
 
 DEFAULT_LIFETIME = 3600.0
@@ -68,6 +68,8 @@ class JoinTokens:
             subject_uri(self._cluster, role, name)
         except CaError as error:
             raise TokenRefused("name", str(error)) from error
+        if (fault := name_fault(role, name)) is not None:
+            raise TokenRefused("name", f"{role}/{name} could never connect: {fault}")
         if not 1 <= lifetime <= LONGEST_LIFETIME:
             raise TokenRefused("ttl", f"lifetime {lifetime:g} s is not allowed: from 1 s to {LONGEST_LIFETIME:g} s")
         now = self._clock()

@@ -27,7 +27,7 @@ from odyssey.state.tokens import TokenRecord
 from rdmp.endpoints import Endpoint
 from rdmp.enrolment import EnrolmentError, enrol, pki_files
 from rdmp.frames import Decoder, encode
-from rdmp.roles import JOINING_ROLES
+from rdmp.roles import JOINING_ROLES, ROLES
 from tests.unit.security.token_memory import MemoryTokenStore
 
 GENEROUS = EnrolLimits(burst=1000)
@@ -171,8 +171,9 @@ async def test_the_agents_enrolment_gets_files_for_mutual_tls(site: Site, tmp_pa
 
 @pytest.mark.parametrize("role", JOINING_ROLES)
 async def test_the_printed_command_joins_with_every_role(site: Site, tmp_path: Path, role: str) -> None:
-    token = await site.tokens.create(role, "x1")
-    command = join_command("x1", token.text, f"127.0.0.1:{site.port}", role)
+    name = "x1" if ROLES[role].named == "any" else role
+    token = await site.tokens.create(role, name)
+    command = join_command(name, token.text, f"127.0.0.1:{site.port}", role)
     folder = tmp_path / role
     folder.mkdir(mode=0o700)
     os.chown(folder, 4321, 4321)  # as of a daemon's own user
@@ -181,9 +182,9 @@ async def test_the_printed_command_joins_with_every_role(site: Site, tmp_path: P
         env={"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"},
     )  # fmt: skip
     output, _ = await process.communicate()
-    assert (process.returncode, f"joined as odyssey://lab/{role}/x1" in output.decode()) == (0, True), output
+    assert (process.returncode, f"joined as odyssey://lab/{role}/{name}" in output.decode()) == (0, True), output
     assert str(pki_files(folder).identity()) == f"odyssey://lab/{role}/x1"
-    for name, mode in (("key.pem", 0o600), ("cert.pem", 0o644), ("ca.pem", 0o644)):
+    for file, mode in (("key.pem", 0o600), ("cert.pem", 0o644), ("ca.pem", 0o644)):
         status = (folder / name).stat()
         assert (status.st_uid, stat.S_IMODE(status.st_mode)) == (4321, mode)
 

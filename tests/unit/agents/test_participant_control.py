@@ -217,7 +217,12 @@ async def test_a_node_is_not_asked_for_its_counts_again_while_it_hangs(
     await stage.add("t1", metrics={"command": ["/metrics"], "timeout": 3600})
     printed = asyncio.get_running_loop().create_future()
     asked = asyncio.Event()
-    monkeypatch.setattr(stage.driver, "metrics", lambda _: asked.set() or printed)
+
+    async def hang(_: object) -> object:
+        asked.set()
+        return await printed
+
+    monkeypatch.setattr(stage.driver, "metrics", hang)
     first = asyncio.create_task(stage.participant.call("metrics", {"nodes": [NODE]}, ignored))
     await asked.wait()
     assert await asyncio.wait_for(stage.participant.call("metrics", {"nodes": [NODE]}, ignored), PATIENCE) == {}

@@ -47,7 +47,7 @@ def test_the_alias_of_a_link_and_a_name_in_a_health_check_are_renamed() -> None:
 
 @pytest.mark.parametrize("image", ["docker.io/library/mine:1", "docker.io/mine:1", "mine:1@sha256:ab"])
 def test_an_inspected_image_is_found_by_each_of_its_names(image: str) -> None:
-    said = {"ExposedPorts": {"7/tcp": {}}, "Volumes": {"/state": {}}}
+    said: dict[str, object] = {"ExposedPorts": {"7/tcp": {}}, "Volumes": {"/state": {}}}
     inspected = [{"RepoTags": ["mine:1"], "RepoDigests": ["mine@sha256:ab"], "Config": said}]
     options = Options(images=exposed(inspected), volumes=declared(inspected))
     found = networks(f"services: {{a: {{image: a, depends_on: [b]}}, b: {{image: '{image}'}}}}", options)["b"]

@@ -106,6 +106,7 @@ async def test_what_is_no_token_of_ours_is_refused(tokens: JoinTokens, text: str
     [
         ("orchestrator", "o1", 60, "role"),
         ("agent", "../x", 60, "name"),
+        ("agent", "controller", 60, "name"),
         ("agent", "h1", 0, "ttl"),
         ("agent", "h1", 8 * 86400, "ttl"),
         ("agent", "h1", float("nan"), "ttl"),
