@@ -29,8 +29,13 @@ class Goal(ABC):
     kinds: ClassVar[dict[str, type[Goal]]] = {}
 
     def __init_subclass__(cls) -> None:
+        # A stored goal is read by its kind alone: after a restart another class would pursue it.
         if "kind" in vars(cls):
-            Goal.kinds[cls.kind] = cls
+            if (other := Goal.kinds.setdefault(cls.kind, cls)).__name__ != cls.__name__:
+                raise TypeError(f"{cls.__name__}: the kind {cls.kind!r} is that of {other.__name__}; choose another")
+            Goal.kinds[cls.kind] = cls  # `dataclass(slots=True)` makes a class twice
+        elif hasattr(cls, "kind"):
+            raise TypeError(f"{cls.__name__} would be stored as the goal {cls.kind!r}; give it a `kind` of its own")
 
     @abstractmethod
     def plan(self, builder: Builder) -> Iterable[str]:

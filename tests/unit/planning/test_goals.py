@@ -28,6 +28,13 @@ def test_goals_survive_a_restart(wish: Wish) -> None:
     assert Goal.from_json(json.loads(json.dumps(goal.to_json()))) == goal
 
 
+@pytest.mark.parametrize(("body", "told"), [({}, "a `kind` of its own"), ({"kind": "retire"}, "that of RetireGoal")])
+def test_no_goal_can_be_written_that_would_be_read_as_another(body: dict[str, str], told: str) -> None:
+    with pytest.raises(TypeError, match=told):
+        type("NewGoal", (InventoryGoal,), body)
+    assert Goal.kinds["retire"] is RetireGoal
+
+
 def test_an_unknown_goal_is_named() -> None:
     with pytest.raises(ValueError, match="no goal of kind 'x'; there are: absent, admit, "):
         Goal.from_json({"kind": "x"})
