@@ -138,9 +138,9 @@ class Conclusion:
 
     @classmethod
     def of(cls, findings: Iterable[Finding], present: str) -> Conclusion:
-        """Judge every profile.  Who needs most of a switch does most with it."""
+        """Judge every profile.  Who needs most of a switch does most with it; of equals the present one leads."""
         by_name = {one.capability: one for one in findings}
-        strongest = sorted(PROFILES.values(), key=lambda profile: -len(profile.needs.abilities))
+        strongest = sorted(PROFILES.values(), key=lambda one: (-len(one.needs.abilities), one.name != present))
         return cls(tuple(Fit.of(profile, by_name) for profile in strongest), present)
 
     @property

@@ -32,6 +32,14 @@ from tests.unit.controller.tried_switch import (
 )
 
 PRESENT = {"datapathId": "0000000000000001", "profile": "nexus9000", "maxEntries": 3000}
+JUDGED = "controller.probe.findings.PROFILES"
+THREE = ("openvswitch", "alliedtelesis", "nexus9000")
+
+
+@pytest.fixture(autouse=True)
+def three_profiles(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What is told is shown by these, so that one more changes no test here."""
+    monkeypatch.setattr(JUDGED, {name: PROFILES[name] for name in THREE})
 
 
 @pytest.fixture(autouse=True)
@@ -69,7 +77,20 @@ def fits(findings: list[Finding]) -> dict[str, str]:
     ],
 )
 async def test_the_strongest_profile_that_fits_comes_first(model: Model, answers: tuple[str, ...]) -> None:
-    assert fits(await found(model)) == dict(zip(("openvswitch", "alliedtelesis", "nexus9000"), answers, strict=True))
+    assert fits(await found(model)) == dict(zip(THREE, answers, strict=True))
+
+
+@pytest.mark.parametrize(
+    ("model", "profile"), [(OPEN_VSWITCH, "openvswitch"), (ALLIED_TELESIS, "alliedtelesis"), (NEXUS, "nexus9000")]
+)
+async def test_among_all_profiles_a_device_keeps_its_own(
+    model: Model, profile: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    twin = copy.copy(PROFILES[profile])
+    monkeypatch.setattr(twin, "name", "twin")
+    monkeypatch.setattr(JUDGED, {"twin": twin, **PROFILES})
+    findings = await found(model)
+    assert [Conclusion.of(findings, name).chosen(managed=False) for name in (profile, "twin")] == [profile, "twin"]
 
 
 async def test_what_is_missing_is_told_in_the_words_of_the_findings() -> None:
@@ -88,7 +109,7 @@ async def test_what_is_missing_is_told_in_the_words_of_the_findings() -> None:
 
 async def test_the_conclusion_says_whether_the_profile_of_the_inventory_fits_too() -> None:
     findings = await found(ALLIED_TELESIS)
-    said = {name: str(Conclusion.of(findings, name)) for name in PROFILES}
+    said = {name: str(Conclusion.of(findings, name)) for name in THREE}
     assert said["alliedtelesis"] == "alliedtelesis fits best, as the inventory says"
     assert said["nexus9000"] == "alliedtelesis fits best; the inventory says nexus9000, which fits too"
     assert said["openvswitch"].endswith("the inventory says openvswitch, which does not fit")
