@@ -16,7 +16,7 @@ from controller.profiles.single_table.policy import PolicyEntries
 from controller.profiles.single_table.timing import ending
 from controller.profiles.single_table.transit import Surroundings
 from controller.profiles.single_table.view import FabricView, SwitchView
-from controller.profiles.single_table.ways import Ways
+from controller.profiles.single_table.ways import SINGLE_TABLE_PROFILES, Ways
 from controller.profiles.single_table.words import uses_of
 
 assert LLDP < TRANSIT < TRANSIT_BORDER  # what lies from TRANSIT to TRANSIT_BORDER only delivers
@@ -24,6 +24,10 @@ assert LLDP < TRANSIT < TRANSIT_BORDER  # what lies from TRANSIT to TRANSIT_BORD
 
 class SingleTableProfile(SwitchProfile):
     """One table, no groups, no registers, no tags pushed; the compiler chooses the ports."""
+
+    def __init_subclass__(cls) -> None:
+        if "name" in vars(cls):
+            SINGLE_TABLE_PROFILES.add(cls.name)
 
     @property
     def families(self) -> tuple[Family, ...]:

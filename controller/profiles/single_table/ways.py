@@ -16,7 +16,8 @@ from controller.intent.fabric import Inventory, Station, SwitchPort
 from controller.intent.topology import Topology
 from controller.profiles.openvswitch.reach import mark
 
-SINGLE_TABLE_PROFILES = frozenset({"nexus9000", "alliedtelesis"})
+#: Their names; each subclass of ``SingleTableProfile`` enters its own.
+SINGLE_TABLE_PROFILES: set[str] = set()
 
 
 @dataclass(frozen=True, slots=True)
