@@ -5,10 +5,12 @@ from __future__ import annotations
 
 import importlib
 import re
+from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import unquote
 
 from odyssey.config import Config
+from odyssey.state.shared.database import Database
 from odyssey.state.shared.store import SharedStore
 from odyssey.state.sqlite import SqliteStore
 from odyssey.state.store import Set, Store, StoreUnusableError
@@ -31,21 +33,26 @@ def make_store(config: Config) -> Store:
         if settings.password_file is not None:
             raise ConfigError("[store] has a password_file and no url; name the database, or leave both out for SQLite")
         return SqliteStore(config.state_dir, settings.event_bytes)
-    if _PASSWORD.search(settings.url):
+    return SharedStore(make_database(settings.url, settings.password_file, settings.timeout), settings)
+
+
+def make_database(url: str, password_file: Path | None, timeout: float) -> Database:
+    """The database that `url` names, not connected yet; `timeout` in seconds. Raises ConfigError."""
+    if _PASSWORD.search(url):
         raise ConfigError("[store] url holds a password; put it into a file of mode 0600, named by password_file")
-    if (found := _DATABASES.get(settings.url.partition("://")[0])) is None:
+    if (found := _DATABASES.get(url.partition("://")[0])) is None:
         known = ", ".join(f"{scheme}://" for scheme in _DATABASES)
         raise ConfigError(f"[store] url must begin with one of {known}; leave it out for SQLite")
-    for option, file in _FILES.findall(settings.url):
+    for option, file in _FILES.findall(url):
         try:
             Path(unquote(file)).read_bytes()
         except OSError as error:
             raise ConfigError(f"[store] url: {option} {file} cannot be read: {error.strerror}") from error
     extra, name = found
-    password = _password(settings.password_file) if settings.password_file else None
+    password = _password(password_file) if password_file else None
     try:
-        kind = getattr(importlib.import_module(f"odyssey.state.shared.{extra}"), name)
-        return SharedStore(kind(settings.url, password, settings.timeout), settings)
+        kind: Callable[..., Database] = getattr(importlib.import_module(f"odyssey.state.shared.{extra}"), name)
+        return kind(url, password, timeout)
     except ImportError as error:
         raise ConfigError(f"[store] url: {error}; install the extra: pip install 'odyssey-sdmi[{extra}]'") from error
     except ValueError as error:

@@ -15,10 +15,9 @@ from lab.databases import PostgreSQL, Servers
 from odyssey.audit.recorder import Recorder
 from odyssey.security.ca import CertificateAuthority
 from odyssey.state.chain import Account
+from odyssey.state.opening import make_database
 from odyssey.state.shared.database import AUDIT_ROWS, AwayError, Entry, Position
 from odyssey.state.shared.log import Log
-from odyssey.state.shared.mongodb import MongoDB
-from odyssey.state.shared.postgres import Postgres
 from odyssey.state.shared.replica import EMPTY
 from odyssey.state.store import RESTORED, FencedError, Holder, LostError, Set, Store, StoreError
 from rdmp.events import NewEvent
@@ -63,7 +62,7 @@ async def test_of_many_that_start_at_once_on_an_empty_database_one_leads(tmp_pat
 
 
 async def test_only_the_entry_that_follows_the_head_is_appended(url: str) -> None:
-    database = (Postgres if url.startswith("postgresql") else MongoDB)(url, None, PATIENCE)
+    database = make_database(url, None, PATIENCE)
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(database.close)
         await database.create()
@@ -276,7 +275,7 @@ async def test_both_ends_prove_who_they_are(
 
 
 async def test_a_server_without_tls_is_refused_unless_the_url_allows_it(tmp_path: Path, url: str) -> None:
-    strict = url.replace("?sslmode=disable", "").replace("&tls=false", "")
+    strict = url.replace("?sslmode=disable", "").replace("&tls=false", "")  # what `fresh()` says to go without
     async with Stores(tmp_path, strict, timeout=3.0) as stores:
         with pytest.raises(StoreError, match="SSL"):
             await stores.opened()
