@@ -183,9 +183,9 @@ async def test_the_printed_command_joins_with_every_role(site: Site, tmp_path: P
     )  # fmt: skip
     output, _ = await process.communicate()
     assert (process.returncode, f"joined as odyssey://lab/{role}/{name}" in output.decode()) == (0, True), output
-    assert str(pki_files(folder).identity()) == f"odyssey://lab/{role}/x1"
+    assert str(pki_files(folder).identity()) == f"odyssey://lab/{role}/{name}"
     for file, mode in (("key.pem", 0o600), ("cert.pem", 0o644), ("ca.pem", 0o644)):
-        status = (folder / name).stat()
+        status = (folder / file).stat()
         assert (status.st_uid, stat.S_IMODE(status.st_mode)) == (4321, mode)
 
 
