@@ -184,7 +184,7 @@ class Leader:
         views = Views(hub, engine, questions, self.events, alarms, scaling, self.decider, self.roles)
         self.works.append(views.lookout.run)
         self.parts += [
-            calls, Secrets(view, questions, self.couriers, calls), alarms, self.bus, cabling, self.queries,
+            calls, Secrets(view, questions, self.couriers, calls, self.calls), alarms, self.bus, cabling, self.queries,
             Fabric(view, questions, alarms, engine.seen), Volumes(view, questions), EventQueries(self.events),
             ImageQueries(view, questions, self.images), Deciding(self.decider, self.events), scaling, views,
             Checkup(view, questions, hub, alarms), Names(view, self.naming),

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import hmac
 import time
 from pathlib import Path
 
@@ -23,6 +24,7 @@ from rdmp.keys import PREVIOUS_KEY_FILE, issuer, read_key
 from rdmp.tls import Certificate, Identity, IdentityError, TlsFiles
 
 _SUITE = hpke.Suite(hpke.KEM.P256, hpke.KDF.HKDF_SHA256, hpke.AEAD.AES_256_GCM)
+SALT_BYTES = 32
 
 
 class SealError(ValueError):
@@ -49,6 +51,16 @@ def unseal(sealed: str, what: str, files: TlsFiles) -> bytes:
             with contextlib.suppress(InvalidTag, ValueError):
                 return _SUITE.decrypt(base64.b64decode(sealed, validate=True), key, _info(what, owner))
     raise SealError(f"this was not sealed for {owner} as {what}, or its certificate was renewed twice since")
+
+
+def commit_to(value: bytes, what: str, salt: bytes) -> str:
+    """Return a commitment (HMAC-SHA-256, hexadecimal): no other value has it, and without ``salt`` it tells nothing."""
+    return hmac.new(salt, f"{what}\n".encode() + value, "sha256").hexdigest()
+
+
+def salt_of(what: str) -> str:
+    """What a sealed salt is, so that it cannot be passed off as a value."""
+    return f"salt of {what}"
 
 
 def _info(what: str, owner: Identity) -> bytes:

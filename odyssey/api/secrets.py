@@ -12,6 +12,7 @@ from odyssey.api.method import Answer, Asked, answers
 from odyssey.api.roles import Permission
 from odyssey.model.holdings import Needs, secret_key
 from odyssey.model.snapshot import Snapshot
+from odyssey.orchestrator.calls import CallBook
 from odyssey.orchestrator.couriers import Couriers
 from odyssey.orchestrator.questions import Questions
 from odyssey.planning.secrets import Use, may_have, receivers, uses
@@ -22,11 +23,14 @@ from rdmp.rpc import RpcError
 class Secrets:
     """RPC methods about secrets. Who may set one may ask for whom it has to be sealed."""
 
-    def __init__(self, view: StateView, questions: Questions, couriers: Couriers, calls: ServiceCalls) -> None:
+    def __init__(
+        self, view: StateView, questions: Questions, couriers: Couriers, calls: ServiceCalls, book: CallBook
+    ) -> None:
         self._view = view
         self._questions = questions
         self._couriers = couriers
         self._calls = calls
+        self._book = book
 
     @answers("secret.list", "platform")
     async def list(self, asked: Asked) -> Answer:
@@ -70,7 +74,7 @@ class Secrets:
         return {
             "number": (secret.number if secret is not None else 0) + 1,
             "hosts": {host: told[host]["certificate"] for host in sorted(wanted & told.keys())},
-            "away": sorted(wanted - told.keys()), "networks": sorted(use.networks),
+            "away": sorted(wanted - told.keys()), "networks": sorted(use.networks), "commits": True,
         }  # fmt: skip
 
     @answers("secret.set", "itself", effect="changes")
@@ -85,10 +89,18 @@ class Secrets:
         hosts = may_have(snapshot, key, uses(snapshot).get(key))
         if strangers := sealed.keys() - (self._questions.agents() if hosts is None else hosts):
             raise RpcError("refused", f"{', '.join(sorted(strangers))} may not have secret {key}; set it once more")
-        version, refused = await self._couriers.hand_in(key, secret["version"], sealed)
+        offered = asked.params.get("commitment")
+        salts = asked.params.get("salts", {}) if offered is not None else {}
+        version, commitment, refused = await self._couriers.hand_in(key, secret["version"], sealed, offered, salts)
         for reason in refused:
             await asked.progress({"kind": "message", "text": f"it gets secret {key} from another host later: {reason}"})
-        system = {"platform": platform, "Secret": {**secret, "version": version}}
+        if (earlier := await self._book.find(call["id"])) is not None:  # a repeat has another salt, yet is that call
+            commitment = earlier.request["data"][0]["System"].get("Secret", {}).get("commitment")
+        elif commitment is None and version == secret["version"]:
+            text = f"odysseyctl or the hosts are of an earlier release: no host can tell a forged value of {key}"
+            await asked.progress({"kind": "message", "text": text})
+        recorded = {"commitment": commitment} if commitment is not None else {}
+        system = {"platform": platform, "Secret": {"name": secret["name"], "version": version, **recorded}}
         return await self._calls.call(replace(asked, params={**call, "data": [{"System": system}]}))
 
     def _snapshot(self) -> Snapshot:

@@ -37,13 +37,24 @@ def give(app: App, platform: str, name: str, value: bytes, options: CallOptions)
     # Of the call's id, so that a repeated call is the same one.
     chosen = replace(options, call_id=options.call_id or f"ctl-{secrets.token_hex(5)}")
     version = f"{told['number']}-{hashlib.sha256(str(chosen.call_id).encode()).hexdigest()[:16]}"
-    sealed = _sealed(value, f"secret {platform}/{name} {version}", told["hosts"], authority)
+    what = f"secret {platform}/{name} {version}"
+    sealed = _sealed(value, what, told["hosts"], authority)
+    hosts = {host: told["hosts"][host] for host in sealed}
+    proof = _proof(value, what, hosts, authority) if told.get("commits") else {}  # the release before would refuse it
     if not told["networks"] and platform != "_cluster":
         app.out.note(f"no network names {platform}/{name} yet; until one does it stays on {', '.join(sealed)}")
     if told["away"]:
         app.out.note(f"{', '.join(told['away'])} will get it when back")
     system = {"platform": platform, "Secret": {"name": name, "version": version}}
-    return submit(app, "setSecret", system, chosen, sealed)
+    return submit(app, "setSecret", system, chosen, {"sealed": sealed, **proof})
+
+
+def _proof(value: bytes, what: str, hosts: Mapping[str, str], authority: Path) -> dict[str, Any]:
+    """The commitment to a value, and its salt by host: sealed too, or odysseyd could try values until one fits."""
+    from rdmp.sealing import SALT_BYTES, commit_to, salt_of
+
+    salt = secrets.token_bytes(SALT_BYTES)
+    return {"commitment": commit_to(value, what, salt), "salts": _sealed(salt, salt_of(what), hosts, authority)}
 
 
 def _sealed(value: bytes, what: str, hosts: Mapping[str, str], authority: Path) -> dict[str, str]:

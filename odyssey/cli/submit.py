@@ -114,11 +114,11 @@ def carry_out(
 
 
 def submit(
-    app: App, service: str, system: Mapping[str, Any], options: CallOptions, sealed: Mapping[str, str] | None = None
+    app: App, service: str, system: Mapping[str, Any], options: CallOptions, sealed: Mapping[str, Any] | None = None
 ) -> Mapping[str, Any]:
     """Make the call, show its progress and return its answer; one that only plans ends the command.
 
-    `sealed` is the value of a secret by host, which goes with the call and is no part of it.
+    `sealed` is what `secret.set` takes of a secret's value, which goes with the call and is no part of it.
     """
     request = _service_call(service, system, options)
     if options.dry_run:
@@ -158,7 +158,7 @@ def _fault(refusal: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _watch(
-    app: App, request: Mapping[str, Any], quiet: bool, sealed: Mapping[str, str] | None = None
+    app: App, request: Mapping[str, Any], quiet: bool, sealed: Mapping[str, Any] | None = None
 ) -> dict[str, Any]:
     from odyssey.cli.progress import progress_for  # it redraws, which takes a while to load
 
@@ -168,7 +168,7 @@ def _watch(
         with progress_for(quiet=quiet) as progress:
             if sealed is None:
                 return _call(app, "service.call", request, progress)
-            return _call(app, "secret.set", {"call": request, "sealed": sealed}, progress)
+            return _call(app, "secret.set", {"call": request, **sealed}, progress)
     except KeyboardInterrupt:
         if dry:
             raise

@@ -70,7 +70,8 @@ def _bring(
 def giver(holders: Collection[str], entitled: Collection[str]) -> str | None:
     """Who of those that say they have a version hands it on.
 
-    Any host can say so, and nobody can tell a forged value. So one that may not have the secret is the last resort.
+    Any host can say so, and without a commitment nobody can tell a forged value. So one that may not have the secret is
+    the last resort.
     """
     return min(holders, key=lambda host: (host not in entitled, host), default=None)
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 CLUSTER = "_cluster"
@@ -17,12 +17,15 @@ class Secret:
 
     A version is a rising number and a random one, which tells apart what two people set at the same time and says
     nothing of the value. One that was removed is remembered, so that hosts that were away forget it too.
+    `commitments` are those of the versions that hosts may still hand on (`rdmp.sealing.commit_to`); what an earlier
+    release has set has none.
     """
 
     version: str
     removed: bool = False
     at: str = ""
     by: str = ""
+    commitments: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def number(self) -> int:
@@ -32,11 +35,13 @@ class Secret:
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Secret:
         """Parse the document ``secret/<platform>/<name>``."""
-        return cls(document["version"], document["removed"], document["at"], document["by"])
+        commitments = document.get("commitments", {})
+        return cls(document["version"], document["removed"], document["at"], document["by"], commitments)
 
     def document(self) -> dict[str, Any]:
         """The document ``secret/<platform>/<name>``."""
-        return {"version": self.version, "removed": self.removed, "at": self.at, "by": self.by}
+        commitments = {"commitments": dict(self.commitments)} if self.commitments else {}
+        return {"version": self.version, "removed": self.removed, "at": self.at, "by": self.by, **commitments}
 
 
 def number(version: str) -> int:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from odyssey.deciding.secrets import Bring, Forget, Held, errands, giver
@@ -89,24 +90,37 @@ class Couriers:
         answers = await each(hosts, lambda host: self._questions.try_ask(host, "secrets", {}))
         return {host: answer["versions"] for host, answer in answers.items() if answer is not None}
 
-    async def hand_in(self, key: str, version: str, sealed: Mapping[str, str]) -> tuple[str, Sequence[str]]:
-        """Have hosts keep a new value; returns its version, and who did not take it and why.
+    async def hand_in(
+        self, key: str, version: str, sealed: Mapping[str, str], commitment: str | None, salts: Mapping[str, str]
+    ) -> tuple[str, str | None, Sequence[str]]:
+        """Have hosts keep a new value; returns its version, the commitment to record, and who did not take it and why.
 
-        Where the value is the one that the secret has already, that is the version it has. Raises RpcError if no host
-        took it.
+        Where the value is the one that the secret has already, that is the version it has. A commitment counts only if
+        a host has kept its salt. Raises RpcError if no host took it.
         """
+        told = await each(sealed, lambda host: self._questions.try_ask(host, "secrets", {}))
+        # An agent of the release before tells none, and would refuse a salt.
+        salted = {host: one["commitments"] for host, one in told.items() if one is not None and "commitments" in one}
+        proofs = {host: {"commitment": commitment, "salt": salts[host]} for host in salted.keys() & salts.keys()}
         known = self._view.state().secrets.get(key)
         before = known.version if known is not None and not known.removed and known.version != version else None
+        if (proved := self._commitment(key, before)) and not any(proved in has for has in salted.values()):
+            before = None  # nobody could hand that one on, so the same value makes a new version
         asked = {"secret": key, "version": version, **({"before": before} if before is not None else {})}
-        answers = await each(
-            sealed, lambda host: self._questions.told(host, "keep_secret", {**asked, "sealed": sealed[host]})
-        )
+        parts = {host: {**asked, "sealed": value, **proofs.get(host, {})} for host, value in sealed.items()}
+        answers = await each(sealed, lambda host: self._questions.told(host, "keep_secret", parts[host]))
         refused = [f"{host}: {answer.reason}" for host, answer in answers.items() if isinstance(answer, Silence)]
-        compared = {answer["same"] for answer in answers.values() if not isinstance(answer, Silence)}
+        compared = {host: answer["same"] for host, answer in answers.items() if not isinstance(answer, Silence)}
         if not compared:
             raise RpcError("failed", f"no host has taken the value of {key}: {'; '.join(refused)}")
-        same = True in compared and False not in compared
-        return before if same and before is not None else version, refused
+        if before is not None and True in compared.values() and False not in compared.values():
+            return before, None, refused
+        kept = any(host in proofs and not same for host, same in compared.items())
+        return version, commitment if kept else None, refused
+
+    def _commitment(self, key: str, version: str | None) -> str | None:
+        known = self._view.state().secrets.get(key)
+        return known.commitments.get(version or "") if known is not None else None
 
     async def _run(self, errand: Bring | Forget) -> bool:
         async with self._running:
@@ -122,9 +136,28 @@ class Couriers:
         return True
 
     async def _bring(self, errand: Bring) -> None:
+        """Where the receiver can tell a forged value, any other host may make up for a giver that fails."""
+        told = await self._questions.ask(errand.host, "secrets", {})
+        commitment = self._commitment(errand.secret, errand.version) if "commitments" in told else None
+        if await self._hand_on(errand, told["certificate"], commitment):
+            return
+        others = self._questions.agents() - {errand.giver, errand.host} if commitment is not None else ()
+        for other, has in (await self.held(others)).items():
+            holds = errand.version in has.get(errand.secret, ())
+            if holds and await self._hand_on(replace(errand, giver=other), told["certificate"], commitment):
+                return
+        raise RpcError("failed", f"no host has handed on its version {errand.version}; if that lasts, set it again")
+
+    async def _hand_on(self, errand: Bring, certificate: str, commitment: str | None) -> bool:
         what = {"secret": errand.secret, "version": errand.version}
-        certificate = (await self._questions.ask(errand.host, "secrets", {}))["certificate"]
+        what |= {"commitment": commitment} if commitment is not None else {}
         to = {"host": errand.host, "certificate": certificate}
-        sealed = await self._questions.ask(errand.giver, "seal_secret", {**what, **to})
-        await self._questions.ask(errand.host, "keep_secret", {**what, "sealed": sealed["sealed"]})
+        try:
+            given = await self._questions.ask(errand.giver, "seal_secret", {**what, **to})
+            salt = {"salt": given["salt"]} if commitment is not None and "salt" in given else {}
+            await self._questions.ask(errand.host, "keep_secret", {**what, "sealed": given["sealed"], **salt})
+        except RpcError as error:
+            _log.warning("host %s did not get secret %s from %s: %s", errand.host, errand.secret, errand.giver, error)
+            return False
         _log.info("host %s got secret %s from %s", errand.host, errand.secret, errand.giver)
+        return True

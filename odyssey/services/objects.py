@@ -388,6 +388,7 @@ class Secret(ServiceClass):
     above = System
     name: str
     version: str
+    commitment: str | None
 
     @property
     def key(self) -> str:
@@ -397,7 +398,7 @@ class Secret(ServiceClass):
     @service("setSecret")
     def set(self, _: Snapshot) -> SecretGoal:
         """The secret gets `version`, which some host has already, and so do the nodes that need it."""
-        return SecretGoal(self.key, self.version)
+        return SecretGoal(self.key, self.version, self.commitment)
 
     @service("removeSecret")
     def remove(self, snapshot: Snapshot) -> NoSecretGoal:

@@ -154,7 +154,8 @@ class _Settling:
             agreed = sorted(version for version, count in versions.items() if 2 * count > len(holders))
             newest = max(agreed, key=number, default=None)
             if newest is not None and (old is None or number(newest) > old.number):
-                self._set({naming.secret_document(key): Secret(newest, at=self._now, by=BY).document()})
+                found = Secret(newest, at=self._now, by=BY, commitments=old.commitments if old is not None else {})
+                self._set({naming.secret_document(key): found.document()})
             elif old is not None and not old.removed and old.version not in versions:
                 self.notes.append(f"no host that was heard has the secret {key}: set it again, or remove it")
 

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from agents.vault import METHODS, Vault
+from agents.vault import METHODS, SecretError, Vault
 from rdmp.enrolment import pki_files
 from rdmp.participant import Effect, Transaction
 from rdmp.rpc import RpcError
@@ -33,6 +33,8 @@ class Keeper(Recorder):
 
     vault: Vault
     given: dict[str, bytes]
+    salts = True
+    """False: as the release before."""
 
     async def prepare(self, tx: Transaction) -> Effect:
         for node in (tx.operation["prepare"] or {}).get("start", ()):
@@ -42,7 +44,13 @@ class Keeper(Recorder):
 
     async def call(self, method: str, params: Json, progress: Any) -> Json:
         if method in METHODS:
-            return self.vault.answer(method, params)
+            if not self.salts and {"commitment", "salt"} & params.keys():
+                raise RpcError("bad_request", "unknown field")
+            try:
+                told = self.vault.answer(method, params)
+            except SecretError as error:
+                raise RpcError("failed", str(error)) from error
+            return {name: one for name, one in told.items() if self.salts or name != "commitments"}
         if method == "check":  # whether the successor of a node with a volume could start
             return {"reasons": []}
         answer = await super().call(method, params, progress)
@@ -199,3 +207,24 @@ async def test_an_old_value_is_no_new_version(world: World) -> None:
             with pytest.raises(Exception, match="not sealed for"):
                 await passed(host, "keep_secret", {**old, **changed}, 5.0)
     assert {name for host in HOSTS for name in world.vault(host).versions()} == {KEY}
+
+
+@pytest.mark.parametrize("first", ["forges", "is of the release before"])
+async def test_a_host_gets_the_value_that_was_set_from_one_that_can_prove_it(world: World, first: str) -> None:
+    world.orchestra.members["h1"].salts = first == "forges"
+    await world.orchestra.leave("h3")
+    await world.ctl("secret", "set", "_cluster/hub", value=FIRST)
+    (version,) = world.vault("h1").versions()["_cluster/hub"]
+    (world.orchestra.folder / "members/h1/secrets/_cluster/hub" / version).write_text("forged")
+    await world.orchestra.join("h3")
+    await until(lambda: world.vault("h3").versions(), "the host that was away has it")
+    assert world.vault("h3").value("_cluster/hub", version) == FIRST.encode()
+
+
+async def test_a_value_that_only_hosts_of_the_release_before_took_is_handed_on_unchecked(world: World) -> None:
+    for host in ("h1", "h2"):
+        world.orchestra.members[host].salts = False
+    await world.orchestra.leave("h3")
+    assert "no host can tell a forged value" in await world.ctl("secret", "set", "_cluster/hub", value=FIRST)
+    await world.orchestra.join("h3")
+    await until(lambda: world.vault("h3").versions(), "the host that was away has it")

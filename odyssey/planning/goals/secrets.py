@@ -14,7 +14,7 @@ from odyssey.planning.builder import Builder
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.operations import ADD, Draft, listed
 from odyssey.planning.revise import renew
-from odyssey.planning.secrets import uses
+from odyssey.planning.secrets import Use, uses
 from odyssey.planning.steps import PlanRefused, WatchStep
 from schemas import Fault
 
@@ -30,6 +30,7 @@ class SecretGoal(Goal):
     kind = "secret"
     secret: str
     version: str
+    commitment: str | None = None
 
     def plan(self, builder: Builder) -> Iterable[str]:
         platform, _, name = self.secret.partition("/")
@@ -42,7 +43,7 @@ class SecretGoal(Goal):
         draft = Draft(f"set secret {self.secret}", ADD)
         known = now.secrets.get(self.secret)
         if known is None or known.removed or known.version != self.version:
-            draft.change(secret_document(self.secret), Secret(self.version).document())
+            draft.change(secret_document(self.secret), self._after(known, use or Use()).document())
             draft.event("secret.changed", platform=platform, secret=name, version=self.version)
         faults: list[Fault] = []
         for key in networks:
@@ -58,6 +59,13 @@ class SecretGoal(Goal):
         if watched := {key: rollout.to for key, rollout in rollouts.items() if rollout.active}:
             builder.wait(WatchStep(watched))
         return {platform_document(platform), *map(network_document, networks)}
+
+    def _after(self, known: Secret | None, use: Use) -> Secret:
+        """The secret with this version. Those that revisions name may be handed on yet, and keep their commitments."""
+        before = known.commitments if known is not None else {}
+        kept = {version: one for version, one in before.items() if version in {self.version, *use.versions}}
+        new = {self.version: self.commitment} if self.commitment is not None else {}
+        return Secret(self.version, commitments=new | kept)
 
 
 @dataclass(frozen=True)

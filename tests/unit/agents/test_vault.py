@@ -12,7 +12,7 @@ from agents.secrets import Secrets
 from agents.vault import SecretError, Vault
 from odyssey.security.ca import CertificateAuthority
 from rdmp.enrolment import pki_files
-from rdmp.sealing import seal
+from rdmp.sealing import commit_to, salt_of, seal
 from rdmp.tls import Identity
 from tests.unit.agents.documents import spec
 
@@ -102,6 +102,20 @@ def test_a_host_hands_a_value_on_to_another_one(cluster: Cluster) -> None:
     sealed = giver.answer("seal_secret", {"secret": KEY, "version": FIRST, **to})["sealed"]
     keep(newcomer, sealed)
     assert newcomer.value(KEY, FIRST) == VALUE
+
+
+def test_a_value_with_a_commitment_is_taken_only_with_its_salt_which_goes_with_it(cluster: Cluster) -> None:
+    vault, what, salt = cluster.host("h1"), f"secret {KEY} {FIRST}", b"s" * 32
+    owner = Identity("lab", "agent", "h1"), vault.answer("secrets", {})["certificate"], cluster.folder / "ca/ca.pem"
+    commitment, sealed = commit_to(VALUE, what, salt), seal(salt, salt_of(what), *owner)
+    with pytest.raises(SecretError, match="not the value that was set"):
+        keep(vault, cluster.sealed("h1", value=b"forged"), commitment=commitment, salt=sealed)
+    with pytest.raises(SecretError, match="not sealed for"):
+        keep(vault, cluster.sealed("h1"), commitment=commitment)
+    keep(vault, cluster.sealed("h1"), commitment=commitment, salt=sealed)
+    assert vault.versions() == {KEY: [FIRST]} and vault.answer("secrets", {})["commitments"] == [commitment]
+    vault.answer("forget_secret", {"secret": KEY, "versions": [FIRST]})
+    assert not list((cluster.folder / "h1/vault").iterdir())
 
 
 def test_no_value_goes_to_a_host_that_the_ca_does_not_know(cluster: Cluster, tmp_path: Path) -> None:

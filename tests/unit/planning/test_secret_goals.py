@@ -50,6 +50,14 @@ def test_tasks_run_with_a_new_value_before_any_node_does() -> None:
     assert world.state.undone_tasks("shop/app", 2)
 
 
+def test_commitments_stay_while_revisions_name_their_versions() -> None:
+    for secrets, kept in (({"pw": "/pw"}, {"1-a": "first"}), ({}, {})):
+        world = given(running(document(secrets=secrets)), "1-a")
+        world.reach(SecretGoal(KEY, "1-a", "first"))
+        given(world, "2-b").reach(SecretGoal(KEY, "2-b", "second"))
+        assert world.state.secrets[KEY].commitments == {**kept, "2-b": "second"}
+
+
 def test_a_value_whose_call_broke_off_can_be_removed() -> None:
     world = given(running(document()), "1-a")
     world.reach(NoSecretGoal(KEY))

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from odyssey.model.secrets import Secret
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.documents import neighbours, node_spec, reachable, whole_intent
 from odyssey.planning.revise import replaced
@@ -188,6 +189,8 @@ def test_the_newest_secret_of_most_hosts_counts() -> None:
     for host, versions in {"h1": ["2-b"], "h2": ["1-a", "2-b"], "h3": ["1-a", "9-x"]}.items():
         heard[host] = replace(heard[host], secrets={"shop/key": versions})
     assert settled(world.state, heard, adopt=False)[0].secrets["shop/key"].version == "2-b"
+    old = replace(world.state, secrets={"shop/key": Secret("1-a", commitments={"1-a": "c"})})
+    assert settled(old, heard, adopt=False)[0].secrets["shop/key"].commitments == {"1-a": "c"}
 
 
 def test_netconf_lets_go_of_a_switch_that_the_state_does_not_configure() -> None:
