@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, cast
@@ -54,6 +55,11 @@ class Call:
 
 
 _STORED = tuple(item.name for item in fields(Call) if item.name not in ("revision", "by", "begun"))
+
+
+def is_joint(call_id: str) -> bool:
+    """Whether this is the id of work in which odysseyd lets several networks share a transaction."""
+    return re.fullmatch(r"joint-[0-9a-f]{12}", call_id) is not None
 
 
 def digest(request: Mapping[str, Any]) -> str:

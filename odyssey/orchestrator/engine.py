@@ -21,7 +21,7 @@ from odyssey.model.holdings import Holdings
 from odyssey.model.naming import CONTROLLER, NAMES, NETCONF, network_document, node_document
 from odyssey.model.sight import IN_WORK
 from odyssey.model.snapshot import Snapshot
-from odyssey.orchestrator.calls import Call, CallBook
+from odyssey.orchestrator.calls import Call, CallBook, is_joint
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions
@@ -120,6 +120,8 @@ class Engine:
 
     async def _require_unused(self, call_id: str) -> None:
         """See that a new call has transactions of its own: those of one that is no longer kept may still stand."""
+        if is_joint(call_id):  # its transactions would not wait for agents
+            raise RpcError("call_id_reused", f"call id {call_id} is like those of odysseyd itself; choose another id")
         if f"{call_id}.1" in self._view.entries and await self._calls.find(call_id) is None:
             raise RpcError(
                 "call_id_reused",

@@ -19,6 +19,7 @@ from typing import Any
 from odyssey.config import OrchestratorLimits
 from odyssey.model.naming import CONTROLLER, is_controller
 from odyssey.orchestrator.appointment import Candidate, Leader, appoint, cut_off, orders
+from odyssey.orchestrator.calls import is_joint
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.resync import Changes, Difference, Expected, batches, differ, explained, left_out
 from odyssey.planning.participants import PARTICIPANTS
@@ -36,6 +37,8 @@ OPERATOR = "odysseyd"
 """Who stands in the record of a transaction that no longer waits for a controller."""
 FREED_SECONDS = 1.0
 """How long to wait until transactions have ended that wait for nobody any more."""
+JOINT_SECONDS = 15.0
+"""How long a commit that several networks share waits for an agent that is away: enough for a restart of it."""
 SYNC_SECONDS = 60.0
 """How long a controller has to check the documents that bring it up to date."""
 
@@ -370,11 +373,21 @@ class Leadership:
             gone = leads is not None and self._away(name, now)
             return f"away while {leads} leads; it is brought up to date when it is back" if gone else None
         kind = PARTICIPANTS.get(reserved_role(name) or "")
-        if kind is None or kind.required:
+        if kind is None:
+            return self._holds_up(tx, name, now)
+        if kind.required:
             return None
         if name in self._hub.connected(kind.role) and now - self._awaited[tx, name] < self._limits.leader_wait:
             return None
         return "it is not required; it is brought up to date when it answers again"
+
+    def _holds_up(self, tx: str, agent: str, now: float) -> str | None:
+        """Why nobody waits for an agent that is away. A host that serves is never lost, so only this ends it."""
+        entry = self._view.entries.get(tx)
+        shared = is_joint(tx.rpartition(".")[0]) and entry is not None and entry.record.state == "committed"
+        if not shared or agent in self._hub.connected("agent") or now - self._awaited[tx, agent] < JOINT_SECONDS:
+            return None
+        return "it is away, and nodes of other hosts share the transaction; it carries out its part when it is back"
 
     def _away(self, name: str, now: float) -> bool:
         if name in self._present() or (self._leader is not None and name == self._leader.name):

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import json
 import sys
 from collections.abc import AsyncIterator
@@ -13,6 +14,8 @@ from typing import Any
 import pytest
 
 from odyssey.api.bus import Bus
+from odyssey.deciding import joining
+from odyssey.orchestrator import leadership
 from rdmp.client import Client
 from rdmp.endpoints import Endpoint
 from rdmp.rpc import RpcError
@@ -109,6 +112,40 @@ async def test_a_transaction_is_aborted_before_its_decision_and_not_after(shop: 
     _, err = await shop.run("tx", "abort", done, code=3)
     assert "a decision is final" in err
     await shop.run("tx", "abort", "nothing", code=3)
+
+
+async def test_starts_that_share_a_transaction_do_not_wait_for_an_agent_that_is_away(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(joining, "LARGE", 0)
+    monkeypatch.setattr(joining, "APART", 1)
+    monkeypatch.setattr(joining, "missing", lambda *_: None)  # the database has only just begun to serve
+    monkeypatch.setattr(leadership, "JOINT_SECONDS", 0.0)
+    orchestra, stuck = desk.orchestra, list[str]()
+    agent, commit = orchestra.members["h3"], orchestra.members["h3"].commit
+
+    async def hanging(tx: Any, stage: str) -> Any:
+        if tx.id.startswith("joint-") and not stuck:
+            stuck.append(tx.id)
+            await asyncio.Event().wait()
+        return await commit(tx, stage)
+
+    async def finished() -> bool:
+        return any(one["id"] in stuck and one["finished"] for one in (await orchestra.ask("tx.list"))["transactions"])
+
+    document: Any = copy.deepcopy(PLATFORM)
+    document["networks"]["app"]["scale"] |= {"standby": 3, "max": 16}
+    await orchestra.serve("addPlatform", "shop", {"document": document})
+    agent.commit = hanging
+    system = {"platform": "shop", "Network": {"name": "app", "Node": {"count": 3}}}
+    await orchestra.ask("service.call", SYSServiceID="addNode", id="more", data=[{"System": system}])
+    await until(lambda: stuck, "the agent has voted")
+    await orchestra.leave("h3")
+    await until(finished, "the transaction holds nothing any more")
+    await orchestra.join("h3")
+    await until(lambda: (stuck[0], "commit", "admit") in agent.seen, "the agent has done its part")
+    with pytest.raises(RpcError, match="like those of odysseyd"):
+        await orchestra.serve("addPlatform", "joint-" + "0" * 12, {"document": PLATFORM})
 
 
 async def test_a_participant_that_never_answers_is_given_up_and_told_when_it_is_back(shop: Desk) -> None:
