@@ -234,7 +234,7 @@ class CableDeaf(Fault):
         self._sender: End = cable.a if from_host else cable.b
         super().__init__(lab, f"{host} eth{number} {'to' if from_host else 'from'} its switch")
         self.finders = frozenset({"controller", f"agent-{host}"})
-        self.returns = {host: TRIAL}
+        self.returns = {host: TRIAL + CHANGEOVER}
 
     def strike(self) -> None:
         self._tc("replace", "blackhole")

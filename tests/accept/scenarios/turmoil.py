@@ -16,6 +16,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -33,12 +34,14 @@ from tests.e2e.cases.platforms import Document, network, platform, ports
 
 SERVICE = "172.16.80.1"
 RATE = 20.0  # requests a second of each client
+TIMEOUT = 8.0  # s for one request
 CLIENTS = 2  # nodes that ask beside the border's client
 KEPT = 4  # connections of a client that keeps them
 RECOVERY = 90.0  # s until everything is as it was after a fault was mended
 AFTERMATH = 30.0  # s after a fault in which a command may still be refused for it
 SHOWN = 20  # violations of one kind that are described
 EDGE = frozenset({"edge", "edge, kept"})
+RESET = ConnectionResetError.__name__
 REFUSED = (3, 4, 5, 6)  # exit codes of a command that met a fault and said so
 
 
@@ -131,8 +134,9 @@ class _Run:
         url = f"http://{SERVICE}:8080/"
         asking = {one.name: one.namespace for one in await self._world.stations() if one.network == "client"}
         places = {"edge": self._lab.netns("edge"), **asking}
-        new = {name: Load(place, [url], rate=RATE) for name, place in places.items()}
-        return new | {f"{name}, kept": Load(place, [url], rate=RATE, keep=KEPT) for name, place in places.items()}
+        load = partial(Load, urls=[url], rate=RATE, timeout=TIMEOUT)
+        new = {name: load(place) for name, place in places.items()}
+        return new | {f"{name}, kept": load(place, keep=KEPT) for name, place in places.items()}
 
     async def _use(self, verb: str) -> None:
         for host in self._victims:
@@ -249,6 +253,8 @@ class _Run:
                     yield Outage(f"{one.fault} is empty", one.mended, one.works)
                 if one.fault.name == self._lab.settings.switches[0]:
                     yield Outage(f"{one.fault}, the border's only way", one.struck, one.works, EDGE)
+                    # An answer that was held up still comes; only the request after it finds the connection reset.
+                    yield Outage(f"{one.fault} has forgotten", one.struck, one.struck + TIMEOUT, EDGE, RESET)
 
     def _returns(self, kept: frozenset[str]) -> Iterator[Outage]:
         """The host of the clients goes back to a switch that has not learned their connections (docs/fabric.md)."""
@@ -257,7 +263,7 @@ class _Run:
         for one in self._costly:
             if host in one.fault.returns:
                 back = found(one.works, one.fault.returns[host], away)
-                yield Outage(f"{one.fault} is used again", one.mended, back, kept, "ConnectionResetError")
+                yield Outage(f"{one.fault} is used again", one.mended, back, kept, RESET)
 
     async def _filled(self, fault: SwitchOff) -> None:
         """Wait until the controller has filled a switch that came back empty."""
