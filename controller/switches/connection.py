@@ -94,6 +94,7 @@ class SwitchConnection:
         self._made: Sequence[Change] = ()  # since; most are confirmed before anybody asks what is known
         self.confirmed: TableSet | None = None
         """What it was last brought to and read back with; None from the first change on the way to something else."""
+        self.filled = False  # it has held an intent, and so forwards also while it is brought to the next
         self.inspected = False  # what it holds was read: it is or was one of the inventory
         self.foreign = 0
         self.drift = 0
@@ -189,7 +190,7 @@ class SwitchConnection:
             self.known = None
             await self._read_back(changes, wanted)
         self.known = self.confirmed = wanted  # equal to what was read, and shares its entries with the next intent
-        self.drift = 0
+        self.drift, self.filled = 0, True
         self._verified()
 
     async def set_ports(self, switch: Switch, ports: Sequence[int]) -> None:
@@ -221,7 +222,7 @@ class SwitchConnection:
             if self.role is not ControllerRole.MASTER:
                 self._verified()
             elif expected is None and drift.count:
-                self.confirmed = None
+                self.confirmed, self.filled = None, False
             else:
                 changes = difference(found, wanted) if drift.count else ()
                 await self.apply(changes)

@@ -84,8 +84,8 @@ class Switches:
         return connection
 
     def is_filled(self, name: str) -> bool:
-        """Tell whether a switch is connected and holds its intent."""
-        return (connection := self.connection(name)) is not None and connection.confirmed is not None
+        """Tell whether a switch is connected and holds its intent, or the one before."""
+        return (connection := self.connection(name)) is not None and connection.filled
 
     def missing(self, compilation: Compilation) -> dict[str, str]:
         """Return the switches of an intent that cannot be reached, each with the reason.

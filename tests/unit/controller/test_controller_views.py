@@ -16,7 +16,7 @@ from controller.answers.queries import Queries
 from controller.cables.cabling import Heard
 from controller.cables.discovery import Discovery
 from controller.compile.ledger import Ledger, OpenTransaction
-from controller.entries.changes import FlowChange, patched
+from controller.entries.changes import FlowChange, difference, patched
 from controller.entries.flows import FlowEntry, Kind, crc_owner, make_cookie, match
 from controller.intent.fabric import Inventory, SwitchPort
 from controller.profiles import Use
@@ -357,3 +357,11 @@ async def test_of_very_many_nodes_an_answer_has_the_first(world: World, monkeypa
     monkeypatch.setattr("controller.answers.views.MAX_COUNTED_NODES", 2)
     answer = await world.queries.call("counters", {})
     assert (len(answer["nodes"]), answer["truncated"]) == (2, 3)
+
+
+async def test_hosts_are_not_sent_away_from_a_switch_that_is_only_being_changed(world: World) -> None:
+    connection = world.switches.connection("sw1")
+    assert connection is not None and not world.switches.is_filled("sw2")
+    async with connection.lock:
+        await connection.apply(difference(await connection.ensure_known(), world.ledger.compilation.tables["sw2"]))
+        assert connection.confirmed is None and world.switches.is_filled("sw1")
