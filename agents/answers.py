@@ -127,6 +127,7 @@ class Answers:
             "deaths": self._table.deaths(name, now),
             "reason": "; ".join(seen.faults) or (last.reason if last is not None else ""),
             "told": node.spec.told if node is not None else "",
+            "draining": node is not None and node.spec.neighbours.get("draining", False),
         }
 
     async def _checkup(self, params: Json) -> Json:

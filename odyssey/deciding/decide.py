@@ -264,12 +264,16 @@ def _uninformed(outlook: Outlook, network: Network) -> Iterator[Decision]:
     state = outlook.state
     shared = reachable(state, network)
     same = None if "peers" in shared else told("", shared)  # only peers are others for each node
+
+    def behind(node: NodeState) -> bool:
+        seen = outlook.sees(node)
+        unwarned = node.phase == DRAINING and not node.lingers and seen.draining is False
+        return unwarned or seen.told not in ("", same or told(node.name, shared))
+
     nodes = [
         node.name
         for node in state.nodes_of(network.key)
-        if node.host in state.present
-        and node_document(node.name) not in state.reserved
-        and outlook.sees(node).told not in ("", same or told(node.name, shared))
+        if node.host in state.present and node_document(node.name) not in state.reserved and behind(node)
     ]
     if nodes:
         reason = "their neighbours changed while they could not be told"
@@ -385,7 +389,8 @@ def _drained(outlook: Outlook, network: Network) -> Iterator[Decision]:
         if node.lingers or node.host not in steady:
             continue
         left = outlook.left.get(node.name)
-        late = now - outlook.since.get(node.name, 0.0) >= network.drain_timeout
+        # While its agent was away, it could not be told to send its clients elsewhere.
+        late = now - max(outlook.since.get(node.name, 0.0), state.since[node.host]) >= network.drain_timeout
         if node.name in outlook.condemned or node.host in state.cut or late or left == 0:
             kept = f"after {network.drain_timeout:g} s, with {outlook.keeps(node.name)}"
             reason = kept if late and left else "nobody uses it"

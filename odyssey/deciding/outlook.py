@@ -23,7 +23,7 @@ class NodeSeen:
 
     `healthy` is None while nobody looked; it has been so for `seconds`. `failures` are its bad checks in a row,
     `deaths` how often its program ended lately. `reason` says what is wrong. `told` names the content of its neighbours
-    file.
+    file, and `draining` is whether that says so; None if the agent does not tell.
     """
 
     healthy: bool | None = None
@@ -32,6 +32,7 @@ class NodeSeen:
     deaths: int = 0
     reason: str = ""
     told: str = ""
+    draining: bool | None = None
 
 
 _UNSEEN = NodeSeen()

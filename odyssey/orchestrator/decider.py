@@ -176,7 +176,7 @@ class Decider:
         # What was seen before the last decision about a node says nothing of it.
         steady = {node for node in state.nodes if self._view.documents[f"node/{node}"] is before.get(f"node/{node}")}
         seen = {
-            name: NodeSeen(**{key: told[key] for key in _TOLD})
+            name: NodeSeen(**{key: told[key] for key in _TOLD if key in told})
             for host, nodes in answers.items()
             for name, told in nodes.items()
             if name in steady and state.nodes[name].host == host
@@ -358,7 +358,7 @@ class Decider:
         self._tries[revision] = Tries(self._tries.get(revision, Tries()).count + 1, time.time(), reason)
 
 
-_TOLD = ("healthy", "seconds", "failures", "deaths", "reason", "told")
+_TOLD = ("healthy", "seconds", "failures", "deaths", "reason", "told", "draining")
 
 
 def _uses(state: Snapshot) -> tuple[object, ...]:

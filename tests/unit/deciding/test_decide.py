@@ -244,6 +244,23 @@ def test_a_drain_waits_for_a_user_that_cannot_be_told_and_a_removal_tells_of_it(
     assert "h1" not in {node.host for node in world.state.admitted("shop/app")}
 
 
+def test_a_node_that_was_withdrawn_without_its_agent_is_told_and_has_its_time(cluster: Cluster) -> None:
+    node = cluster.world.state.admitted("shop/app")[0]
+    cluster.world.reach(WithdrawGoal("shop", "app", (node.name,), "as wished"))
+    cluster.since[node.name] = cluster.now - 1000
+
+    def due(*, back: float, told: bool) -> list[str]:
+        cluster.seen[node.name] = NodeSeen(healthy=True, draining=told)
+        look = cluster.look()
+        state = replace(look.state, since={**look.state.since, node.host: cluster.now - back})
+        goals = [one.goal for one in decide(replace(look, state=state, left={node.name: 3})).goals]
+        return [goal.kind for goal in goals if node.name in goal.to_json().get("nodes", ())]
+
+    assert due(back=2, told=False) == ["tell"]
+    assert due(back=2, told=True) == []
+    assert due(back=500, told=True) == ["retire"]
+
+
 def test_a_new_image_is_the_way_out_where_most_nodes_are_ill(cluster: Cluster) -> None:
     ill = NodeSeen(healthy=False, failures=9, reason="no answer")
     cluster.seen = {node.name: ill for node in cluster.world.state.admitted("shop/app")}
