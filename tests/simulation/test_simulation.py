@@ -14,7 +14,7 @@ from tests.simulation.plan import FAULTS
 from tests.simulation.run import run_seeds, trace
 
 pytestmark = pytest.mark.properties
-BLOCKS, SEEDS = 6, 1000  # about 20 s on one core
+BLOCKS, SEEDS = 3, 1000  # more than any planted fault needs; `make simulate` runs further ones
 
 
 @pytest.mark.parametrize("block", range(BLOCKS))
