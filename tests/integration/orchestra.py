@@ -8,7 +8,7 @@ import contextlib
 import functools
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -39,8 +39,10 @@ RDMP: Mapping[str, Any] = {
     "peer_wait": 0.5, "stage_wait": 20.0, "repeat_interval": 0.2, "reconnect_max": 0.2, "inquire_interval": 0.2,
 }  # fmt: skip
 LIMITS = OrchestratorLimits(
-    settle_interval=0.2, lock_wait=5.0, drain_poll=0.02, leader_wait=0.3, leader_interval=0.1, leader_timeout=5.0
+    settle_interval=0.2, lock_wait=5.0, drain_poll=0.02, leader_wait=5.0, leader_interval=0.1, leader_timeout=5.0
 )
+TAKEOVER = replace(LIMITS, leader_wait=0.3)
+"""Only where a second controller may take over: one that answers later than `leader_wait` does not count as leading."""
 IMAGE = "sha256:" + "a" * 64
 Json = Mapping[str, Any]
 
@@ -194,7 +196,7 @@ class Orchestra:
         self.hub: Hub | None = None
         self.rdmp: dict[str, Any] = dict(RDMP)
         self.roles: dict[str, Any] = {}
-        self.limits = LIMITS
+        self.limits = LIMITS if len(controllers) == 1 else TAKEOVER
         self.audit = AuditSettings()
         self.login = LoginSettings()
         self.metrics_listen: tuple[str, int] | None = None

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +12,7 @@ import pytest
 
 from odyssey.orchestrator.appointment import EPOCH_BITS
 from rdmp.rpc import RpcError
-from tests.integration import orchestra as world
-from tests.integration.orchestra import INVENTORY, PLATFORM, Orchestra
+from tests.integration.orchestra import INVENTORY, LIMITS, PLATFORM, Orchestra
 from tests.waiting import until
 
 FIRST, SECOND = "controller", "controller-2"
@@ -185,12 +183,10 @@ async def test_documents_that_nobody_decided_are_removed(orchestra: Orchestra) -
     await in_step(orchestra, FIRST, SECOND)
 
 
-async def test_a_restarted_orchestrator_appoints_the_same_one_under_its_epoch(
-    orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_restarted_orchestrator_appoints_the_same_one_under_its_epoch(orchestra: Orchestra) -> None:
     before = await leading(orchestra, FIRST, SECOND)
     await orchestra.stop()
-    monkeypatch.setattr(world, "LIMITS", replace(world.LIMITS, leader_wait=5.0))  # it may connect after the other one
+    orchestra.limits = LIMITS  # it may connect after the other one
     await orchestra.start()
     after = await leading(orchestra, FIRST, SECOND, after=before["generation"])
     assert after["name"] == before["name"]
