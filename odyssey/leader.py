@@ -186,7 +186,7 @@ class Leader:
         self.parts += [
             calls, Secrets(view, questions, self.couriers, calls, self.calls), alarms, self.bus, cabling, self.queries,
             Fabric(view, questions, alarms, engine.seen), Volumes(view, questions), EventQueries(self.events),
-            ImageQueries(view, questions, self.images), Deciding(self.decider, self.events), scaling, views,
+            ImageQueries(view, questions, self.images, engine), Deciding(self.decider, self.events), scaling, views,
             Checkup(view, questions, hub, alarms), Names(view, self.naming),
         ]  # fmt: skip
         alarms.sources.append(self.naming.alarms)

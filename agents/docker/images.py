@@ -140,7 +140,7 @@ class Images:
             if found is None:
                 raise NodeError(f"image {key} has gone again")
             identity = str(found["Id"])
-            if reference is not None:
+            if reference is not None and "@" not in reference:  # a digest is no name that could be given
                 await self._name(identity, reference)
             await in_thread(self._uses.note, [identity])
             return identity

@@ -4,12 +4,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from odyssey.api.method import Answer, Asked, answers
+from odyssey.model.references import familiar
+from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.images import LIST_SECONDS
 from odyssey.orchestrator.images import Images as Store
 from odyssey.orchestrator.questions import Questions, each
+from odyssey.planning.goals import ImageNamesGoal
 from odyssey.planning.images import users
 from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
@@ -18,7 +22,8 @@ from rdmp.rpc import RpcError
 class Images:
     """Answers `image.list`, `image.load`, `image.remove` and `image.prune`."""
 
-    def __init__(self, view: StateView, questions: Questions, store: Store) -> None:
+    def __init__(self, view: StateView, questions: Questions, store: Store, engine: Engine) -> None:
+        self._engine = engine
         self._view = view
         self._questions = questions
         self._store = store
@@ -60,7 +65,14 @@ class Images:
 
         The answer names the `host`, for the parts that follow; after the last one it tells the `images`.
         """
-        return await self._store.load(asked.params)
+        return await self._store.load(asked.params, partial(self._keep, asked))
+
+    async def _keep(self, asked: Asked, names: Mapping[str, str | None]) -> None:
+        """Store which ids names mean; None forgets one. Raises RpcError."""
+        if names:
+            answer = await self._engine.pursue(ImageNamesGoal(names), "images came or went", asked.peer.subject)
+            if answer["state"] != "done":
+                raise RpcError("failed", f"the names of the images were not stored: {answer['error']['message']}")
 
     @answers("image.remove", effect="changes")
     async def remove(self, asked: Asked) -> Answer:
@@ -77,9 +89,17 @@ class Images:
         for name in one["hosts"] if host is None else [host]:
             answer = await self._questions.ask(name, "image_remove", {"image": image}, LIST_SECONDS)
             removed += [{"host": name, **gone} for gone in answer["removed"]]
+        if host is None or one["hosts"] == [host]:
+            await self._keep(asked, {name: None for name, its in self._view.state().images.items() if its == image})
         return {"removed": removed}
 
     @answers("image.prune", effect="changes")
-    async def prune(self, _: Asked) -> Answer:
+    async def prune(self, asked: Asked) -> Answer:
         """Remove every image that Odyssey brought or ran, that no container uses, and that no revision names."""
-        return {"removed": await self._store.tidy(everything=True)}
+        before = self._view.state().images
+        removed = await self._store.tidy(everything=True)
+        state = self._view.state()
+        needed = set(map(familiar, users(state)))
+        unused = (name for name, image in before.items() if needed.isdisjoint((name, image)))
+        await self._keep(asked, {name: None for name in unused if state.images.get(name) == before[name]})
+        return {"removed": removed}

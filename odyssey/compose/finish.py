@@ -11,7 +11,7 @@ from odyssey.compose.health import usual
 from odyssey.compose.images import MEMORY, full, known
 from odyssey.compose.ports import dockerfile
 from odyssey.compose.talks import HOST_VARIABLE, SCHEMES, Talks, host_pattern, mentions, names_of, port_beside, stores
-from odyssey.planning.images import registry_of
+from odyssey.model.references import registry_of
 
 _WEB = (80, 443)
 """TCP ports that `--reaches` opens in any case."""

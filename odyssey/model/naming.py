@@ -156,6 +156,11 @@ def fenced_document(host: str, node: str) -> str:
     return f"fenced/{host}/{node}"
 
 
+def image_document(name: str) -> str:
+    """Key of the document that tells which image was loaded under a name."""
+    return f"image/{name}"
+
+
 def secret_document(key: str) -> str:
     """Key of the document of a secret that somebody has set."""
     return f"secret/{key}"

@@ -19,6 +19,7 @@ from odyssey.model.maintenance import Maintenance
 from odyssey.model.naming import (
     homes_document,
     host_document,
+    image_document,
     machine_document,
     place_document,
     pool_document,
@@ -71,7 +72,8 @@ class Snapshot:
     `fenced` which nodes were taken from hosts that were lost, by ``host/node``. `places` is to sites and racks what
     `uses` is to hosts.
 
-    `secrets` are those that somebody has set or removed, by ``shop/db-password``.
+    `secrets` are those that somebody has set or removed, by ``shop/db-password``. `images` are the ids of those
+    that somebody has loaded, by name.
 
     `machines` are the virtual ones that were made, `booting` those that are being made, and `pools` tells how many
     somebody wants.
@@ -110,6 +112,7 @@ class Snapshot:
     places: Mapping[str, PlaceUse] = field(default_factory=dict)
     fenced: Mapping[str, Fenced] = field(default_factory=dict)
     secrets: Mapping[str, Secret] = field(default_factory=dict)
+    images: Mapping[str, str] = field(default_factory=dict)
     machines: Mapping[str, Machine] = field(default_factory=dict)
     booting: Mapping[str, Machine] = field(default_factory=dict)
     pools: Mapping[str, PoolState] = field(default_factory=dict)
@@ -144,7 +147,7 @@ class Snapshot:
             "place": dict(self.places),
             "maintenance": dict(self.maintenance), "homes": dict(self.left), "revision": dict(self.revisions),
             "rollout": dict(self.rollouts), "wanted": dict(self.wanted), "host": dict(self.uses),
-            "fenced": dict(self.fenced), "secret": dict(self.secrets),
+            "fenced": dict(self.fenced), "secret": dict(self.secrets), "image": dict(self.images),
             "machine": dict(self.machines), "pool": dict(self.pools),
         }  # fmt: skip
         for key, document in changes.items():
@@ -161,7 +164,7 @@ class Snapshot:
             self, index=self.index + 1, inventory=inventory, platforms=tables["platform"], networks=tables["network"],
             nodes=tables["node"], maintenance=tables["maintenance"], left=tables["homes"], places=tables["place"],
             revisions=tables["revision"], rollouts=tables["rollout"], wanted=tables["wanted"],
-            uses=tables["host"], fenced=tables["fenced"], secrets=tables["secret"],
+            uses=tables["host"], fenced=tables["fenced"], secrets=tables["secret"], images=tables["image"],
             machines=tables["machine"], pools=tables["pool"],
         )  # fmt: skip
 
@@ -182,6 +185,7 @@ class Snapshot:
         documents |= {place_document(name): use.document() for name, use in self.places.items()}
         documents |= {f"fenced/{place}": node.document() for place, node in self.fenced.items()}
         documents |= {secret_document(key): secret.document() for key, secret in self.secrets.items()}
+        documents |= {image_document(name): {"image": image} for name, image in self.images.items()}
         documents |= {machine_document(name): machine.document() for name, machine in self.machines.items()}
         documents |= {pool_document(name): pool.document() for name, pool in self.pools.items()}
         return documents
@@ -413,6 +417,7 @@ _PARSERS: Mapping[str, Callable[[str, Mapping[str, Any]], Any]] = {
     "place": lambda _, document: PlaceUse.parse(document),
     "fenced": lambda _, document: Fenced.parse(document),
     "secret": lambda _, document: Secret.parse(document),
+    "image": lambda _, document: document["image"],
     "machine": lambda _, document: Machine.parse(document),
     "pool": lambda _, document: PoolState.parse(document),
 }

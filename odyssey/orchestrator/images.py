@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from odyssey.model.holdings import Needs
+from odyssey.model.references import familiar, has_digest, registry_of
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.questions import Questions, each
-from odyssey.planning.images import registry_of, users
+from odyssey.planning.images import users
 from odyssey.planning.steps import Fetch
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
@@ -33,6 +34,8 @@ SOURCES = 16
 """Hosts that one host is told of."""
 Told = Callable[[str, Mapping[str, Any]], None]
 """Hears of a host how far it has come: `from`, and the bytes that are `done` of `size`."""
+Keep = Callable[[Mapping[str, str]], Awaitable[None]]
+"""Stores which ids names mean."""
 
 _log = logging.getLogger(__name__)
 
@@ -58,9 +61,10 @@ class Images:
     ) -> dict[str, str]:
         """Get one image to hosts."""
         failed: dict[str, str] = {}
-        sources = await self._sources(str(image or reference))
+        alone = image is None and has_digest(reference or "")
+        sources = {} if alone else await self._sources(str(image or reference))
         waiting = [host for host in hosts if host not in sources]
-        while waiting and not sources:  # one asks the registry for all
+        while waiting and not sources and not alone:  # one asks the registry for all
             host = waiting.pop(0)
             try:
                 image = await self._fetch(host, image, reference, {}, told)
@@ -74,7 +78,7 @@ class Images:
         async def get(host: str) -> None:
             try:
                 await self._fetch(host, image, reference, sources, told)
-                sources.update(await self._sources(str(image or reference), [host]))
+                sources.update(await self._sources(image, [host]) if image is not None else {})
             except RpcError as error:
                 failed[host] = error.message
 
@@ -122,21 +126,26 @@ class Images:
 
     # Loading
 
-    async def load(self, part: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def load(self, part: Mapping[str, Any], keep: Keep) -> Mapping[str, Any]:
         """Hand a part of what `docker save` wrote to its `host`, or else to the one with the most room.
 
-        After the last part its names mean these images on every connected host. Raises RpcError.
+        After the last part its `names` mean these images, in the store and on every connected host. Raises RpcError.
         """
+        if part["last"] and "names" not in part:
+            raise RpcError("invalid", "the last part does not tell the `names` in the file; upgrade odysseyctl")
         host = part.get("host") or await self._roomiest()
-        params = {name: value for name, value in part.items() if name != "host"}
+        params = {name: value for name, value in part.items() if name not in ("host", "names")}
         answer = await self._questions.ask(host, "image_load", params, FETCH_SECONDS)
+        if not part["last"]:
+            return {"host": host}
         images = answer.get("images", ())
-        named = [(one["image"], reference) for one in images for reference in one["references"]]
-        for image, reference in named:
+        named = _confirmed(host, part["names"], images)
+        await keep(named)
+        for reference, image in named.items():
             await self._name(image, reference, self._questions.agents() - {host})
         for one in images:
             self._hub.announce("image.loaded", {"host": host, **one})
-        return {"host": host, **answer}
+        return {"host": host, "images": images}
 
     async def _name(self, image: str, reference: str, hosts: Collection[str]) -> None:
         """Let a reference mean an image on hosts that may not have it yet."""
@@ -177,3 +186,17 @@ class Images:
             why = "nobody needed it, and somebody said so" if everything else "nobody needed it, and the disk was full"
             self._hub.announce("image.removed", {**one, "reason": why})
         return gone
+
+
+def _confirmed(host: str, names: Mapping[str, Sequence[str]], loaded: Iterable[Mapping[str, Any]]) -> dict[str, str]:
+    """The id of each name in a file, as a host tells it. Raises RpcError where the file does not say the same."""
+    allowed: dict[str, set[str]] = {}
+    for name, images in names.items():
+        allowed.setdefault(familiar(name), set()).update(images)
+    told = {familiar(name): one["image"] for one in loaded for name in one["references"]}
+    for name in sorted({*allowed, *told}):
+        if told.get(name) not in allowed.get(name, ()):
+            has = " or ".join(sorted(allowed.get(name, ()))) or "no such name"
+            text = f"{host} says that {name} is {told.get(name, 'not in the file')}, and the file says {has}"
+            raise RpcError("failed", f"{text}; no name has changed. Load it with --host on another one")
+    return told

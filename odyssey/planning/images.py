@@ -4,18 +4,19 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from odyssey.model.faults import fault, network_path
 from odyssey.model.platform import Network
+from odyssey.model.references import familiar, has_digest, is_id, registry_of
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.steps import Fetch, PlanRefused
 
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """A resolved image; `id` is None only where no host has it and one can pull it.
+    """A resolved image; `id` is None where no host has it and one can pull it, and for a digest.
 
     `holders` are the hosts that have it. Other hosts can run it too where one of these hands it over (`shared`), or
     after a pull (`pullable`). `named` tells whether some host has it under its reference.
@@ -37,12 +38,6 @@ class Image:
         return None if host in self.holders else Fetch(host, self.id, self.reference if self.named else None)
 
 
-def registry_of(reference: str) -> str | None:
-    """The registry that a reference names: its first part, if that has a dot or a port or is localhost (Docker)."""
-    first, slash, _ = reference.partition("/")
-    return first if slash and ("." in first or ":" in first or first == "localhost") else None
-
-
 def known_images(reference: str, snapshot: Snapshot) -> dict[str, str]:
     """What each connected host has under an image's reference, by host."""
     return {
@@ -55,10 +50,26 @@ def known_images(reference: str, snapshot: Snapshot) -> dict[str, str]:
     }
 
 
-def most_common(images: Mapping[str, str]) -> str | None:
-    """The image id that most hosts have, the smaller one of equals; None without any."""
-    counts = Counter(images.values())
-    return min(counts, key=lambda image: (-counts[image], image), default=None)
+def loaded_image(reference: str, snapshot: Snapshot) -> str | None:
+    """The id that a reference means whatever hosts say: it is one, or somebody has loaded an image under it."""
+    return reference if is_id(reference) else snapshot.images.get(familiar(reference))
+
+
+def meaning(reference: str, snapshot: Snapshot) -> str | None:
+    """The id that a reference means now: what was loaded, else what most hosts have, the smaller one of equals.
+
+    None where nobody knows, and for a digest: no host is believed for another, each looks it up itself.
+    """
+    if has_digest(reference):
+        return None
+    counts = Counter(known_images(reference, snapshot).values())
+    return loaded_image(reference, snapshot) or min(counts, key=lambda image: (-counts[image], image), default=None)
+
+
+def overruled(reference: str, snapshot: Snapshot) -> list[str]:
+    """The hosts that have another image under a reference than the one that was loaded."""
+    loaded = loaded_image(reference, snapshot)
+    return [host for host, image in known_images(reference, snapshot).items() if loaded not in (None, image)]
 
 
 def image_of(network: Network, snapshot: Snapshot) -> str | None:
@@ -95,23 +106,30 @@ def is_shared(holders: Iterable[str], snapshot: Snapshot) -> bool:
 def resolve_image(network: Network, snapshot: Snapshot) -> Image:
     """Choose the image id for new nodes of a revision of `network`. Raises PlanRefused.
 
-    All nodes of a revision run one image: the one that its nodes run already, else the one that most connected hosts
-    have under the reference. It counts where its reference means another image by now, too.
+    All nodes of a revision run one image: the one that its nodes run already, else the `meaning` of the reference.
+    It counts where its reference means another image by now, too.
     """
-    known = known_images(network.image, snapshot)
-    pullable = registry_of(network.image) is not None
-    running = image_of(network, snapshot) or most_common(known)
+    reference = network.image
+    known, pullable = known_images(reference, snapshot), registry_of(reference) is not None
+    running = image_of(network, snapshot) or meaning(reference, snapshot)
+    if running is None and (known or pullable):
+        return Image(reference, None, frozenset(known), pullable)
     here = {host: held.images for host, held in snapshot.holdings.items() if host in snapshot.present}
     holders = frozenset(
         host for host, images in here.items() if running and running in (known.get(host), images.get(running))
     )
     if holders or (pullable and not known):
-        named = not known or running in known.values()
-        return Image(network.image, running, holders, pullable, is_shared(holders, snapshot), named)
-    path = network_path(network.name, "image")
-    if not known:
+        named = loaded_image(reference, snapshot) in (None, running) and (not known or running in known.values())
+        return Image(reference, running, holders, pullable, is_shared(holders, snapshot), named)
+    raise PlanRefused(fault(network_path(network.name, "image"), reference, _missing(network, running, snapshot)))
+
+
+def _missing(network: Network, image: str | None, snapshot: Snapshot) -> str:
+    """What is expected in place of an image that cannot be had."""
+    if not (known := known_images(network.image, snapshot)):
         hub = f"docker.io/{network.image} for Docker Hub"
-        expected = f"an image that a connected host has (odysseyctl image load), or one with its registry: {hub}"
-        raise PlanRefused(fault(path, network.image, expected))
-    others = ", ".join(f"{host}: {image}" for host, image in known.items())
-    raise PlanRefused(fault(path, network.image, f"the image {running} that its nodes run; hosts have {others}"))
+        return f"an image that a connected host has (odysseyctl image load), or one with its registry: {hub}"
+    others = ", ".join(f"{host}: {other}" for host, other in known.items())
+    if image == loaded_image(network.image, snapshot):
+        return f"the image {image} that was loaded under this name; hosts have {others}; odysseyctl image load"
+    return f"the image {image} that its nodes run; hosts have {others}"

@@ -14,7 +14,7 @@ from odyssey.model.revisions import BAD, CANARY, DONE, FAILED, RUNNING, Revision
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import STANDBY
 from odyssey.planning.builder import Builder
-from odyssey.planning.images import image_of, is_shared, known_images, most_common, resolve_image
+from odyssey.planning.images import image_of, is_shared, known_images, loaded_image, meaning, overruled, resolve_image
 from odyssey.planning.operations import Draft, listed
 from odyssey.planning.secrets import versions
 from odyssey.planning.steps import PlanRefused
@@ -33,9 +33,11 @@ def revise(builder: Builder, draft: Draft, platform: Platform) -> None:
     faults: list[Fault] = []
     for network in platform.networks.values():
         template = template_of(platform.document["networks"][network.name])
+        if hosts := overruled(network.image, builder.now):
+            text = f"{network.image} means the image that was loaded last, not that of {listed(hosts)}"
+            builder.notes.append(f"{network.key}: {text}; odysseyctl image load changes that")
         if network.key not in builder.now.networks:
-            image = most_common(known_images(network.image, builder.now))
-            first = Revision(template, image, secrets=versions(builder.now, network))
+            first = Revision(template, meaning(network.image, builder.now), secrets=versions(builder.now, network))
             draft.change(revision_document(network.key, 1), first.document())
             continue
         new = _revision(builder.now, network, template)
@@ -96,15 +98,16 @@ def _revision(now: Snapshot, network: Network, template: Mapping[str, Any]) -> R
 def _image(network: Network, snapshot: Snapshot) -> str | None:
     """What the image's reference means now.
 
-    While some host still has the image of the wanted revision under it, it means that: others are only being loaded.
+    Where only hosts know the name, it means the image of the wanted revision while one of them still has that under
+    it: the others are only getting theirs.
     """
     current = snapshot.made(network.key, snapshot.rollout(network.key).wanted)
     known = known_images(network.image, snapshot)
-    if current is not None and current.image == network.image:
+    if current is not None and current.image == network.image and loaded_image(network.image, snapshot) is None:
         image = image_of(current, snapshot)
         if image is None or not known or image in known.values():
             return image
-    return most_common(known)
+    return meaning(network.image, snapshot)
 
 
 def _change(builder: Builder, draft: Draft, network: Network, new: Revision) -> None:

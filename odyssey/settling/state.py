@@ -54,6 +54,7 @@ def settled(
         work.hosts(cluster)
         work.machines()
     work.secrets()
+    work.images()
     if adopt:
         work.platforms()
     work.networks()
@@ -339,6 +340,12 @@ class _Settling:
                 self._set({naming.network_document(key): replace(self.state.networks[key], homes=homes).document()})
             elif homes != old:
                 self._set({naming.homes_document(key): {"homes": homes}})
+
+    def images(self) -> None:
+        """Forget what was loaded: a name may mean a newer image by now, and the next apply would go back."""
+        if self.state.images:
+            self._set(dict.fromkeys(map(naming.image_document, self.state.images)))
+            self.notes.append("names of images mean what hosts have under them, until they are loaded again")
 
     def finish(self) -> None:
         """Check and tell the documents that were made here, and drop the older wishes that would overwrite them."""

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from rdmp.rpc import RpcError
-from tests.integration.orchestra import HOSTS, INVENTORY, Orchestra, Recorder
+from tests.integration.orchestra import HOSTS, IMAGE, INVENTORY, Orchestra, Recorder
 from tests.unit.planning.worlds import network, opening, platform
 
 MISSING = "secret token: /etc/odyssey/secrets/shop/token is missing"
@@ -171,3 +171,38 @@ async def test_a_host_that_answers_nonsense_holds_up_no_other(orchestra: Orchest
     assert any("h1" in alarm["text"] and "not valid" in alarm["text"] for alarm in found)
     assert {host["host"] for host in (await orchestra.ask("host.list"))["hosts"]} == set(HOSTS)
     assert all(node["state"] == "running" for node in (await orchestra.ask("node.list"))["nodes"])
+
+
+async def test_a_host_is_believed_only_in_what_the_loaded_file_says(
+    orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    told: dict[str, str] = {}
+    member, other = orchestra.members["h1"], "sha256:" + "0" * 64
+    call = member.call
+
+    async def loading(method: str, params: Mapping[str, Any], progress: Any) -> Mapping[str, Any]:
+        if method != "image_load":
+            return await call(method, params, progress)  # type: ignore[no-any-return]
+        return {"images": [{"image": image, "references": [name], "size": 1} for name, image in told.items()]}
+
+    async def load() -> None:
+        names = {"docker.io/library/demo:1": [IMAGE]}
+        await orchestra.ask("image.load", upload="one", part=0, data="", last=True, host="h1", names=names)
+
+    async def stored() -> Any:
+        return (await orchestra.ask("state.get", prefix="image/"))["documents"]
+
+    monkeypatch.setattr(member, "call", loading)
+    for told in ({"demo:1": other}, {"demo:1": IMAGE, "bank:1": IMAGE}, {}):  # noqa: B007
+        with pytest.raises(RpcError, match="h1 says that"):
+            await load()
+        assert not await stored()
+    told = {"demo:1": IMAGE}
+    await load()
+    assert await stored() == {"image/demo:1": {"image": IMAGE}}
+    await orchestra.ask("image.prune")
+    assert not await stored(), "nobody names it"
+    await load()
+    await apply(orchestra, 1)
+    await orchestra.ask("image.prune")
+    assert await stored()

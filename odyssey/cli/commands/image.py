@@ -7,15 +7,19 @@ import base64
 import os
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
 from odyssey.cli.app import App, Group
+from odyssey.cli.archive import Archive
 from odyssey.cli.completion import known_names
 from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.table import Column
 from odyssey.cli.text import plural, since, size
+
+if TYPE_CHECKING:
+    from odyssey.cli.connection import Session
 
 _IMAGES = (
     Column("IMAGE", "references"),
@@ -49,23 +53,38 @@ def image() -> None:
 def load(app: App, /, file: BinaryIO, host: str | None) -> None:
     """Load FILE, which `docker save` wrote (-: stdin), into one host; others get it from there when they need it.
 
-    From now on its names mean these images for new nodes. Nodes that run keep theirs.
+    From now on its names mean these images for new nodes, whatever a host has under them. Nodes that run keep theirs.
     """
-    whole = _rest(file)
-    known = {"upload": f"ctl-{uuid.uuid4().hex[:10]}", **({"size": whole} if whole is not None else {})}
-    answer: Mapping[str, Any] = {}
-    sent, told = 0, 0
     with app.session() as session:
-        for number, (part, last) in enumerate(_parts(file)):
-            data = base64.b64encode(part).decode()
-            params = {**known, "part": number, "data": data, "last": last, **({"host": host} if host else {})}
-            answer = session.call("image.load", params, timeout=LOAD_SECONDS)
-            host, sent = answer["host"], sent + len(part)
-            if whole and (tenth := 10 * sent // whole) > told:
-                told = tenth
-                app.out.note(f"{host} has {size(sent)} of {size(whole)}")
+        upload = _Upload(app, session, host, _rest(file))
+        archive = Archive(file, PART, upload.send)
+        names = archive.names()
+        answer = upload.send(bytes(archive.rest), last=True, names=names)
     app.out.answer(answer)
-    app.out.table(_LOADED, [{**_row(one), "host": host} for one in answer["images"]], "there was no image in it")
+    rows = [{**_row(one), "host": answer["host"]} for one in answer["images"]]
+    app.out.table(_LOADED, rows, "there was no image in it")
+
+
+class _Upload:
+    """The parts of a file of `whole` bytes on their way to one host."""
+
+    def __init__(self, app: App, session: Session, host: str | None, whole: int | None) -> None:
+        self._app = app
+        self._session = session
+        self._whole = whole
+        self._params: dict[str, Any] = {"upload": f"ctl-{uuid.uuid4().hex[:10]}", "part": 0, "last": False}
+        self._params |= {name: value for name, value in (("host", host), ("size", whole)) if value is not None}
+        self._sent = 0
+
+    def send(self, part: bytes, **more: Any) -> Mapping[str, Any]:
+        """Send the next part, and tell of each tenth."""
+        params = {**self._params, "data": base64.b64encode(part).decode(), **more}
+        answer = self._session.call("image.load", params, timeout=LOAD_SECONDS)
+        self._params |= {"host": answer["host"], "part": params["part"] + 1}
+        before, self._sent = self._sent, self._sent + len(part)
+        if self._whole and 10 * self._sent // self._whole > 10 * before // self._whole:
+            self._app.out.note(f"{answer['host']} has {size(self._sent)} of {size(self._whole)}")
+        return answer
 
 
 def _rest(file: BinaryIO) -> int | None:
@@ -76,16 +95,6 @@ def _rest(file: BinaryIO) -> int | None:
     rest = file.seek(0, os.SEEK_END) - here
     file.seek(here)
     return rest
-
-
-def _parts(file: BinaryIO) -> Iterator[tuple[bytes, bool]]:
-    """The parts of a file, each with whether it is the last. Raises Failure for an empty file."""
-    if not (part := file.read(PART)):
-        raise Failure("there is nothing to load; give it what `docker save IMAGE...` writes", Exit.REFUSED)
-    while following := file.read(PART):
-        yield part, False
-        part = following
-    yield part, True
 
 
 @image.command("ls")

@@ -6,6 +6,7 @@ from __future__ import annotations
 from odyssey.planning.goals.goal import Goal, plan
 from odyssey.planning.goals.homes import HomeGoal
 from odyssey.planning.goals.hosts import FenceGoal, HostGoal, LoseHostGoal, ReleaseGoal
+from odyssey.planning.goals.images import ImageNamesGoal
 from odyssey.planning.goals.inventory import InventoryGoal
 from odyssey.planning.goals.maintenance import MaintenanceGoal
 from odyssey.planning.goals.moves import (
@@ -40,6 +41,7 @@ __all__ = [
     "Goal",
     "HomeGoal",
     "HostGoal",
+    "ImageNamesGoal",
     "InventoryGoal",
     "JointGoal",
     "LeaveGoal",

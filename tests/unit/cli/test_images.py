@@ -4,6 +4,13 @@
 from __future__ import annotations
 
 import base64
+import gzip
+import hashlib
+import io
+import json
+import lzma
+import tarfile
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -53,27 +60,60 @@ class Loading:
         return {"host": "h2", **({"images": told} if call.params["last"] else {})}
 
 
+CONFIG = b'{"architecture": "amd64"}'
+ID = f"sha256:{hashlib.sha256(CONFIG).hexdigest()}"
+MANIFEST = json.dumps([{"Config": "./config", "RepoTags": ["shop-app:1"]}]).encode()
+
+
+def saved(**files: bytes) -> bytes:
+    """A tar of these files, by default of one image; `_` in a name is a dot."""
+    written = io.BytesIO()
+    with tarfile.open(fileobj=written, mode="w") as tar:
+        for name, content in (files or {"config": CONFIG, "manifest_json": MANIFEST}).items():
+            member = tarfile.TarInfo(name.replace("_", "."))
+            member.size = len(content)
+            tar.addfile(member, io.BytesIO(content))
+    return written.getvalue()
+
+
 @pytest.mark.parametrize("cut", [None, 1, 2])
 def test_a_file_goes_in_parts_to_one_host_whole_after_a_lost_connection_too(
     ctl: Ctl, daemon: FakeDaemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cut: int | None
 ) -> None:
-    monkeypatch.setattr(image, "PART", 4)
-    (tmp_path / "image.tar").write_bytes(b"0123456789")
+    monkeypatch.setattr(image, "PART", 4096)
+    (tmp_path / "image.tar").write_bytes(saved())
     loading = daemon.answers["image.load"] = Loading(cut)
     result = ctl("image", "load", str(tmp_path / "image.tar"))
     assert result.exit_code == 0 and result.stdout.splitlines()[1].split()[:3] == ["shop-app:1", "1" * 12, "h2"]
-    assert [loading.parts[number] for number in range(3)] == [b"0123", b"4567", b"89"]
+    assert b"".join(loading.parts[number] for number in range(3)) == saved()
     assert "host" not in loading.seen[0] and {one["host"] for one in loading.seen[1:]} == {"h2"}
-    assert {(one["upload"], one["size"]) for one in loading.seen} == {(loading.seen[0]["upload"], 10)}
-    assert "h2 has 4 B of 10 B" in result.stderr
+    assert {(one["upload"], one["size"]) for one in loading.seen} == {(loading.seen[0]["upload"], 10240)}
+    assert "h2 has 4 KiB of 10 KiB" in result.stderr
 
 
-def test_stdin_is_loaded_and_an_empty_one_is_told(ctl: Ctl, daemon: FakeDaemon) -> None:
+@pytest.mark.parametrize("pack", [bytes, gzip.compress, lzma.compress])
+def test_the_last_part_tells_what_the_names_in_the_file_mean(
+    ctl: Ctl, daemon: FakeDaemon, pack: Callable[[bytes], bytes]
+) -> None:
     daemon.answers["image.load"] = Loading()
-    empty = ctl("image", "load", "-", input=b"")
-    assert empty.exit_code == 3 and "docker save" in empty.stderr and not daemon.calls
-    assert ctl("image", "load", "--host", "h1", "-", input=b"tar").exit_code == 0
-    assert daemon.calls[-1][1]["host"] == "h1"
+    index = {"manifests": [{"digest": TWO, "annotations": {"io.containerd.image.name": "shop-app:1"}}, {"digest": ONE}]}
+    file = pack(saved(config=CONFIG, manifest_json=MANIFEST, index_json=json.dumps(index).encode()))
+    assert ctl("image", "load", "--host", "h1", "-", input=file).exit_code == 0
+    (sent,) = (params for _, params in daemon.calls)
+    assert (sent["host"], sent["names"], base64.b64decode(sent["data"])) == ("h1", {"shop-app:1": [ID, TWO]}, file)
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        b"", b"no tar", saved(config=CONFIG), saved(manifest_json=MANIFEST), saved(manifest_json=b"[1]"),
+        saved(manifest_json=b"{"), saved()[:1600], b"\x1f\x8b\x08" + b"\x00" * 7 + b"\xff" * 99,
+    ],
+    ids=["empty", "text", "no list", "no configuration", "odd list", "no JSON", "cut", "bad gzip"],
+)  # fmt: skip
+def test_what_docker_save_did_not_write_is_refused_and_not_loaded(ctl: Ctl, daemon: FakeDaemon, file: bytes) -> None:
+    result = ctl("image", "load", "-", input=file)
+    assert result.exit_code == 3 and "docker save" in result.stderr and not daemon.calls
 
 
 def test_a_refused_file_ends_the_command_with_the_reason(ctl: Ctl, daemon: FakeDaemon) -> None:
@@ -81,7 +121,7 @@ def test_a_refused_file_ends_the_command_with_the_reason(ctl: Ctl, daemon: FakeD
         raise RpcFault("failed", "/var/lib/docker has 3 MiB free")
 
     daemon.answers["image.load"] = refuse
-    result = ctl("image", "load", "-", input=b"tar")
+    result = ctl("image", "load", "-", input=saved())
     assert result.exit_code != 0 and "has 3 MiB free" in result.stderr
 
 

@@ -11,9 +11,9 @@ import pytest
 
 from odyssey.model import Snapshot
 from odyssey.model.holdings import Holdings
+from odyssey.model.references import familiar, registry_of
 from odyssey.planning.documents import node_spec
 from odyssey.planning.goals import ScaleGoal, plan
-from odyssey.planning.images import registry_of
 from odyssey.planning.steps import PlanRefused
 from tests.unit.planning.wishes import apply_platform
 from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, snapshot
@@ -129,6 +129,46 @@ def test_a_network_keeps_the_image_id_that_its_nodes_run() -> None:
         plan(having("demo:1", state, h1=new), ScaleGoal("shop", "app", 3))
     (fault,) = caught.value.faults
     assert fault.path == "$.networks.app.image" and old in fault.message and new in fault.message
+
+
+GOOD, EVIL = "sha256:" + "f" * 64, "sha256:" + "0" * 64
+
+
+def images_of(state: Snapshot) -> set[tuple[str, str | None]]:
+    """Host and image id of all nodes."""
+    return {(node.host, node.image_id) for node in state.nodes.values()}
+
+
+@pytest.mark.parametrize("reference", ["demo:1", "docker.io/library/demo:1", GOOD])
+def test_hosts_are_not_asked_what_a_loaded_name_or_an_id_means(reference: str) -> None:
+    state = having(reference, snapshot({"inventory": inventory(), "image/demo:1": {"image": GOOD}}), h1=EVIL, h2=EVIL)
+    assert "that was loaded" in refusal(one(image=reference), state)["$.networks.app.image"]
+    state = having(reference, state, h1=EVIL, h2=EVIL, h3=GOOD)
+    assert "was loaded last, not that of h1, h2" in notes(one(image=reference), state)[0]
+    assert images_of(apply(one(image=reference), state)) == {("h3", GOOD)}
+
+
+def test_a_host_that_keeps_the_old_image_does_not_hold_back_the_one_that_was_loaded() -> None:
+    state = apply(one(count=1), with_images(h1=EVIL)).folded({"image/demo:1": {"image": GOOD}})
+    assert apply(one(count=1), having("demo:1", state, h1=EVIL, h2=GOOD)).revisions["shop/app/2"].image_id == GOOD
+
+
+def test_each_host_looks_up_a_digest_itself() -> None:
+    reference = f"registry.example.org/demo@{GOOD}"
+    state = having(reference, snapshot(), h1=EVIL)
+    state = replace(state, holdings={**state.holdings, "h1": replace(state.holdings["h1"], exchange="0.0.0.0:7422")})
+    assert images_of(apply(one(image=reference, placement={"labels": {"zone": "z2"}}), state)) == {("h2", None)}
+
+
+@pytest.mark.parametrize(
+    ("reference", "spelled"),
+    [
+        ("docker.io/library/nginx", "nginx:latest"), ("index.docker.io/shop/app:1", "shop/app:1"),
+        ("docker.io/library/a/b:1", "library/a/b:1"), ("a.org:5000/library/a", "a.org:5000/library/a:latest"),
+    ],
+)  # fmt: skip
+def test_a_name_has_one_spelling(reference: str, spelled: str) -> None:
+    assert familiar(reference) == spelled
 
 
 def test_an_image_that_no_host_has_is_refused() -> None:

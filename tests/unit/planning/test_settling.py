@@ -116,6 +116,12 @@ def test_an_empty_store_takes_everything_over_and_is_never_taken() -> None:
         settled(Snapshot(), members(world), adopt=False)
 
 
+def test_a_name_does_not_go_back_to_the_image_of_the_backup() -> None:
+    world = running()
+    state, found = settled(world.state.folded({"image/demo:1": {"image": "sha256:" + "0" * 64}}), members(world))
+    assert not state.images and "loaded again" in found.notes[0]
+
+
 def test_an_update_that_was_under_way_is_paused() -> None:
     cluster = Cluster(world := running())
     old = world.state

@@ -1,0 +1,31 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""References of images, as Docker reads them (github.com/distribution/reference)."""
+
+from __future__ import annotations
+
+import re
+
+_ID = re.compile(r"sha256:[0-9a-f]{64}")
+_HUB = re.compile(r"((index\.)?docker\.io/)?(library/(?=[^/]*$))?")
+
+
+def registry_of(reference: str) -> str | None:
+    """The registry that a reference names: its first part, if that has a dot or a port or is localhost."""
+    first, slash, _ = reference.partition("/")
+    return first if slash and ("." in first or ":" in first or first == "localhost") else None
+
+
+def is_id(reference: str) -> bool:
+    """Tell whether a reference is the id of an image."""
+    return _ID.fullmatch(reference) is not None
+
+
+def has_digest(reference: str) -> bool:
+    """Tell whether a reference names a manifest of its registry, which only a pull from there can check."""
+    return "@" in reference
+
+
+def familiar(reference: str) -> str:
+    """The one spelling of a name that `docker images` shows: ``nginx:latest`` for ``docker.io/library/nginx``."""
+    short = _HUB.sub("", reference, count=1)
+    return short if ":" in short.rpartition("/")[2] else f"{short}:latest"
