@@ -121,9 +121,10 @@ class SwitchConnection:
         """Tell whether the switch granted MASTER under the generation by which we lead."""
         return tenure.leads() and self.role is ControllerRole.MASTER and self._generation == tenure.generation
 
-    async def take_role(self, tenure: Tenure) -> str | None:
+    async def take_role(self, tenure: Tenure, *, believed: bool) -> str | None:
         """Ask the switch for the role that is ours; who leads no more learns it so.  Only under ``lock``.
 
+        A higher generation of a switch that is not ``believed`` makes us SLAVE there, and nowhere else.
         Returns the reason if we became MASTER or are so no more.  Raises ChannelError.
         """
         role, generation = (ControllerRole.MASTER if tenure.leads() else ControllerRole.SLAVE), tenure.generation
@@ -135,8 +136,10 @@ class SwitchConnection:
             if stale.generation > MAX_GENERATION:
                 text = f"its controller has the generation {stale.generation}, which is not one of ours: remove it"
                 raise ChannelError(f"{self.name}: {text}") from stale
-            await tenure.superseded(stale.generation)
-            role, generation, reason = ControllerRole.SLAVE, tenure.generation, f"generation {stale.generation} leads"
+            if believed:
+                await tenure.superseded(stale.generation)
+            role, generation = ControllerRole.SLAVE, max(tenure.generation, stale.generation)
+            reason = f"generation {stale.generation} leads"
             await self.channel.take_role(role, generation)
         if (role, generation) != (self.role, self._generation):
             self.known = self.confirmed = None  # another one may have written meanwhile

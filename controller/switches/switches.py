@@ -131,7 +131,7 @@ class Switches:
         reason = None
         try:
             async with connection.lock:
-                await self._take_role(connection)
+                await self._take_role(connection, after)
                 if not connection.is_master(self._tenure) or (await connection.ensure_known()).entries:
                     return None  # it has taken some, and its nodes may need them
             await connection.bring_to(after.tables[connection.name].sample)
@@ -329,9 +329,11 @@ class Switches:
         others = (one for one in self._recognisable() if one is not connection)
         return all(self._holds(one, target) for one in others if one.inspected or one.name in target.tables)
 
-    async def _take_role(self, connection: SwitchConnection) -> None:
+    async def _take_role(self, connection: SwitchConnection, intent: Compilation | None = None) -> None:
         """Ask for our role, and tell it if it is another than before.  Only under its lock.  Raises ChannelError."""
-        reason = await connection.take_role(self._tenure)
+        # A device outside the inventory must not depose the leader, nor use up the generations of the cluster.
+        ours = (intent or self._target()).tables
+        reason = await connection.take_role(self._tenure, believed=not ours or connection.name in ours)
         if reason is not None and connection.role is not None:
             role, generation = connection.role.value, self._tenure.generation
             _log.info("switch %s: %s under generation %d (%s)", connection.name, role, generation, reason)

@@ -216,3 +216,10 @@ async def test_a_tenure_only_rises(tmp_path: Path) -> None:
     with pytest.raises(TenureError, match="remove it"):
         Tenure(path)
     assert Appointment() == Appointment(0, leads=False)
+
+
+async def test_a_device_outside_the_inventory_deposes_nobody(pair: Pair) -> None:
+    stranger = await pair.one.connect("sw9", 9, held=Held(generation=MAX_GENERATION - 1))
+    assert stranger.roles[-1] == (ControllerRole.SLAVE, MAX_GENERATION - 1)
+    observed = await pair.one.participant.observe()
+    assert (observed["leads"], observed["generation"]) == (True, 1)
