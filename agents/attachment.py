@@ -30,6 +30,7 @@ FIRST_METRIC = 10
 KEPT_METRIC = 100  # more, for the IPv6 routes that outlive a loss of carrier
 AVOIDED_METRIC = 1000  # more, for the routes through a NIC that is to be avoided
 FIRST_INDEX = 1 << 30  # of the links in a node; a host's interfaces are counted from 1
+IPV6_LEAST_MTU = 1280  # RFC 8200, 5: the kernel takes IPv6 from a narrower link
 QUIET = ""  # the reason for a setting that nobody needs to hear of
 
 # Set on the sandbox at its creation, so that they hold before the first NIC appears. IPv6 is off in a sandbox made
@@ -228,15 +229,16 @@ class Wrong:
 
 
 def compare(attachment: Attachment, standing: Standing, facts: Facts, nics: Mapping[str, HostNic]) -> Wrong:
-    """Tell what of the attachment does not stand. NICs whose parent is down are left out: nothing can be done."""
+    """Tell what of the attachment does not stand. NICs for which nothing can be done now are left out."""
     links, settings = {}, {}
-    numbers = usable(attachment, nics)
+    numbers = [one for one in usable(attachment, nics) if not _too_narrow(attachment, one, facts, nics)]
     for number in numbers:
         if reason := _link_fault(attachment, number, facts, nics[attachment.parent(number)]):
             links[number] = reason
         elif (fault := _setting_fault(attachment, standing, number, facts, nics)) is not None:
             settings[number] = fault
-    there = [name for name in facts.links if name.startswith(DEVICE)]
+    # A link that is made anew takes the defaults; one that was too narrow for IPv6 has no settings to write.
+    there = [device(number) for number in numbers if number not in links]
     wanted = sysctls(attachment, there) if facts.sysctls else {}
     return Wrong(
         tuple(address for address in addresses(attachment) if address not in facts.addresses),
@@ -245,6 +247,13 @@ def compare(attachment: Attachment, standing: Standing, facts: Facts, nics: Mapp
         settings,
         _stale(attachment, standing, [number for number in numbers if number not in links], facts),
     )
+
+
+def _too_narrow(attachment: Attachment, number: int, facts: Facts, nics: Mapping[str, HostNic]) -> bool:
+    """Tell whether a link cannot be made on its parent, or cannot have the IPv6 that it needs."""
+    mtu = nics[attachment.parent(number)].mtu
+    lacks = device(number) not in facts.links or (attachment.address6 is not None and mtu < IPV6_LEAST_MTU)
+    return mtu < attachment.mtu and lacks
 
 
 def _stale(attachment: Attachment, standing: Standing, numbers: Sequence[int], facts: Facts) -> tuple[Route, ...]:
@@ -261,7 +270,9 @@ def _link_fault(attachment: Attachment, number: int, facts: Facts, parent: HostN
     link = facts.links.get(device(number))
     if link is None:
         return "was missing"
-    expected = Link("macvlan", "vepa", attachment.mac.lower(), attachment.mtu, parent.index, up=link.up, arp=link.arp)
+    # The kernel narrows a link with its parent, and refuses a wider one: the narrow one serves until that is mended.
+    mtu = link.mtu if parent.mtu < attachment.mtu else attachment.mtu
+    expected = Link("macvlan", "vepa", attachment.mac.lower(), mtu, parent.index, up=link.up, arp=link.arp)
     return None if link == expected else f"was {link}, expected {expected}"
 
 

@@ -121,6 +121,24 @@ def test_a_link_that_is_not_right_is_made_anew(change: dict[str, Any]) -> None:
     assert list(wrong.links) == [0] and not wrong.settings and not wrong.addresses
 
 
+def narrowed(good: Facts, mtu: int) -> Facts:
+    """What the kernel leaves of a node after eth0 was given a smaller MTU."""
+    kept = {key: value for key, value in good.sysctls.items() if mtu >= 1280 or not key.startswith("fab0/")}
+    return replace(good, links={**good.links, "fab0": replace(good.links["fab0"], mtu=mtu)}, sysctls=kept)
+
+
+@pytest.mark.parametrize("mtu", [1400, 1200])
+@pytest.mark.parametrize("node", [NODE, NODE6])
+def test_a_link_stays_while_its_parent_is_too_narrow_for_a_new_one(node: Attachment, mtu: int) -> None:
+    nics = {**NICS, "eth0": replace(NICS["eth0"], mtu=mtu)}
+    assert not attachment.compare(node, UP, narrowed(standing_facts(node), mtu), nics)
+
+
+def test_a_link_that_was_too_narrow_for_ipv6_is_made_anew_and_not_set() -> None:
+    wrong = attachment.compare(NODE6, UP, narrowed(GOOD6, 1200), NICS)
+    assert list(wrong.links) == [0] and not wrong.sysctls
+
+
 def test_settings_are_put_back_without_a_new_link() -> None:
     facts = replace(
         GOOD,
