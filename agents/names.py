@@ -28,17 +28,19 @@ def hosts(node: str, platform: str, network: str, addresses: Iterable[str], neig
     """
     own = f"{network} {network}.{platform}"
     lines = ["127.0.0.1 localhost", *(f"{address} {node} {FORMER_HOSTNAME} {own}" for address in addresses)]
+    firsts: list[str] = []  # of each network: however large the others are, it keeps its name
     networks: list[str] = []
     nodes: list[str] = []
     for names, entry in _named(platform, network, neighbours["dependencies"]):
         found = list(_nodes(entry))
         if "service" in entry:
-            networks += [f"{address} {names}" for address in entry["service"].values()]
+            firsts += [f"{address} {names}" for address in entry["service"].values()]
             nodes += [f"{address} {name}" for name, address in found]
         else:
-            networks += [f"{address} {names} {name}" for name, address in found]
+            for name, address in found:
+                (firsts if name == found[0][0] else networks).append(f"{address} {names} {name}")
     peers = [f"{address} {own} {name}" for name, address in _nodes(neighbours.get("peers", {"nodes": ()}))]
-    return _filled([*lines, *networks, *peers, *nodes])
+    return _filled([*lines, *firsts, *networks, *peers, *nodes])
 
 
 def resolver(neighbours: Json) -> bytes:

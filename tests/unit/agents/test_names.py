@@ -52,6 +52,13 @@ def test_the_file_always_has_one_size_and_says_what_does_not_fit() -> None:
     assert last.startswith("# 1") and "more names do not fit here" in last
 
 
+def test_a_large_network_takes_no_other_one_its_name() -> None:
+    cache = {"nodes": nodes("shop-cache", *(f"172.16.40.{number}" for number in range(2, 250)))}
+    db, queue = {"nodes": nodes("shop-db", "172.16.30.2")}, {"service": {"address": "172.16.50.1"}, "nodes": []}
+    found = lines({"dependencies": {"cache": cache, "db": db, "queue": queue}})
+    assert {"172.16.30.2 db db.shop shop-db-1", "172.16.50.1 queue queue.shop"} <= set(found)
+
+
 def test_only_who_reaches_the_outside_has_a_resolver() -> None:
     assert b"nameserver" not in resolver(NOBODY) and len(resolver(NOBODY)) == SIZE
     asked = resolver({**NOBODY, "resolver": "203.0.113.53"})
