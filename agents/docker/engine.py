@@ -25,7 +25,7 @@ import docker.errors
 import docker.utils
 import requests
 
-from agents.docker.processes import send
+from agents.docker.processes import Process
 from agents.namespace import finished
 from agents.shared import SharedReads
 from agents.turns import Turns
@@ -293,7 +293,7 @@ class DockerEngine:
         await self._if_there(f"remove volume {name}", lambda client: client.remove_volume(name))
 
     async def execute(self, container: str, command: Sequence[str], timeout: float) -> CommandResult:
-        """Run a command in a container; after `timeout` seconds it is killed."""
+        """Run a command in a container; after `timeout` seconds it is killed, with what it started."""
         async with self._turns.take():
             return await self._in(
                 self._commands,
@@ -347,7 +347,9 @@ def _execute(client: Any, container: str, command: Sequence[str], timeout: float
         stream.close()
     output = demultiplexed(bytes(raw)).decode("utf-8", "replace")
     if state["Running"]:
-        send(int(state["Pid"]), str(state["ContainerID"]), signal.SIGKILL)
+        # With all that it started: what a shell waits for would stay, each time once more, until nothing can fork.
+        if (process := Process.find(int(state["Pid"]), str(state["ContainerID"]))) is not None:
+            process.signal(signal.SIGKILL)
         return CommandResult(None, output)
     return CommandResult(state["ExitCode"], output)
 

@@ -135,6 +135,15 @@ async def test_a_node_has_its_files_its_names_and_its_part_of_the_kernel(agent: 
     assert (await ask("head -1 /etc/resolv.conf")) == "nameserver 192.0.2.53\n"
 
 
+async def test_a_command_that_takes_too_long_ends_with_what_it_started(agent: Agent) -> None:
+    await agent.add("t1", node_spec())
+    execute = agent.driver._engine.execute
+    stuck = await execute("shop-app-1", ["sh", "-c", "sleep 1000 & echo $!; wait"], 1)
+    gone = f"while [ -e /proc/{int(stuck.output)} ]; do sleep 0.05; done"
+    assert (await execute("shop-app-1", ["sh", "-c", gone], 10)).output == ""
+    assert (await execute("shop-app-1", ["test", "-e", f"/proc/{int(stuck.output)}"], 5)).code == 1
+
+
 async def test_a_secret_that_is_missing_is_told_before_anything_starts(agent: Agent) -> None:
     spec = node_spec(environment={"PASSWORD": {"secret": "nowhere"}})
     with pytest.raises(Refused, match="secret nowhere"):
