@@ -45,6 +45,9 @@ async def probe(health: Health, address: str, namespace: Namespace, run: RunComm
         async with asyncio.timeout(health.timeout):
             connection = await namespace.socket(socket.AF_INET, socket.SOCK_STREAM)
             try:
+                if health.kind == "tcp":
+                    # MySQL and MariaDB block an address that hangs up 100 times without a word, but never this one.
+                    connection.bind(("127.0.0.1", 0))
                 await asyncio.get_running_loop().sock_connect(connection, (address, health.port))
                 if health.kind == "tcp":
                     return Probe(True, f"tcp {target} accepts connections")

@@ -4,6 +4,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import os
+import socket
+import subprocess
 from collections.abc import AsyncIterator, Iterator
 
 import pytest
@@ -80,6 +82,26 @@ async def test_tcp(here: Namespace, server: Server) -> None:
     assert (await probe(Health("tcp", server.port), "127.0.0.1", here, no_command)).ok
     refused = await probe(Health("tcp", 1), "127.0.0.1", here, no_command)
     assert not refused.ok and "tcp 127.0.0.1:1:" in refused.answer
+
+
+@pytest.fixture
+def node(here: Namespace) -> Namespace:
+    """A new namespace with the address 192.0.2.9; the test closes it."""
+    script = "ip link set lo up; ip addr add 192.0.2.9/32 dev lo; echo; cat"
+    command = ["unshare", "--net", "sh", "-c", script]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as sh:
+        assert sh.stdout is not None and sh.stdout.readline()
+        return Namespace(os.open(f"/proc/{sh.pid}/ns/net", os.O_RDONLY))
+
+
+async def test_a_tcp_check_does_not_come_from_the_address_of_the_node(node: Namespace) -> None:
+    with node, await node.socket(socket.AF_INET, socket.SOCK_STREAM) as database:
+        database.bind(("192.0.2.9", 3306))
+        database.listen()
+        assert (await probe(Health("tcp", 3306), "192.0.2.9", node, no_command)).ok
+        connection, peer = await asyncio.get_running_loop().sock_accept(database)
+        connection.close()
+    assert peer[0] == "127.0.0.1"
 
 
 @pytest.mark.parametrize(
