@@ -357,7 +357,7 @@ class AgentParticipant(Participant):
             silent = await self._topologies.leave(node.spec) if node is not None and _is_expected(node) else None
             stopped = await self._driver.stop(name, node.spec.stop_grace if node is not None else None)
             self._table.forget(name)
-        kept = stopped.volumes
+        kept = [*stopped.volumes, *(one.name for one in (node.spec.volumes if node is not None else ()) if one.shared)]
         self._used |= dict.fromkeys(kept, datetime.now(UTC).isoformat(timespec="seconds"))
         used = {VOLUME_PREFIX + volume: {"used": self._used[volume]} for volume in kept}
         told = [silent] if silent is not None else []

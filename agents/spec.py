@@ -73,11 +73,16 @@ class Exposition:
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """A named volume and where the container sees it; `nfs` tells of one that lies on a server (schema `node-spec`)."""
+    """A named volume and where the container sees it; `nfs` tells of one that lies on a server (schema `node-spec`).
+
+    One that others on this host have too is noted as of the network `shared`, which has no nodes.
+    """
 
     name: str
     path: str
     nfs: Mapping[str, str] | None = None
+    shared: str | None = None
+    read_only: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +187,8 @@ class NodeSpec:
             secrets=dict(document.get("secrets") or {}),
             secret_versions=dict(document.get("secretVersions") or {}),
             volumes=tuple(
-                Volume(item["name"], item["path"], item.get("nfs")) for item in (*former, *document.get("volumes", ()))
+                Volume(item["name"], item["path"], item.get("nfs"), item.get("shared"), item.get("readOnly", False))
+                for item in (*former, *document.get("volumes", ()))
             ),
             container=document.get("container") or {},
             cpus=resources.get("cpus"),
@@ -208,9 +214,14 @@ class NodeSpec:
         """The cluster-wide name of its network, ``shop/app``."""
         return f"{self.platform}/{self.network}"
 
+    def owner_of(self, volume: str) -> str:
+        """The network whose data one of its volumes holds."""
+        shared = next((one.shared for one in self.volumes if one.name == volume), None)
+        return self.network_key if shared is None else f"{self.platform}/{shared}"
+
     @property
-    def own_volumes(self) -> tuple[Volume, ...]:
-        """The volumes that are the node's own, on this host."""
+    def local_volumes(self) -> tuple[Volume, ...]:
+        """The volumes that lie on this host."""
         return tuple(volume for volume in self.volumes if volume.nfs is None)
 
     @property

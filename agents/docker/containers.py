@@ -340,26 +340,31 @@ def _mounts(spec: NodeSpec, paths: Paths, labels: Mapping[str, str]) -> list[dic
         _read_only(paths.hosts, "/etc/hosts"),
         _read_only(paths.resolv, "/etc/resolv.conf"),
         *(_read_only(source, target) for target, source in {**paths.files, **paths.secrets}.items()),
-        *(_volume(spec, volume.name, volume.path, labels) for volume in spec.own_volumes),
-        *(_shared(volume, volume.nfs) for volume in spec.volumes if volume.nfs is not None),
+        *(_volume(spec, volume, labels) for volume in spec.local_volumes),
+        *(_nfs(volume, volume.nfs) for volume in spec.volumes if volume.nfs is not None),
         *(_tmpfs(path, said) for path, said in spec.container.get("tmpfs", {}).items()),
     ]
     covered = {mount["Target"].rstrip("/") for mount in mounts}
     declared = {path: name for path, name in paths.volumes.items() if path not in covered}
-    return [*mounts, *(_volume(spec, name, path, labels) for path, name in declared.items())]
+    return [*mounts, *(_volume(spec, Volume(name, path), labels) for path, name in declared.items())]
 
 
-def _volume(spec: NodeSpec, name: str, path: str, labels: Mapping[str, str]) -> dict[str, Any]:
+def _volume(spec: NodeSpec, volume: Volume, labels: Mapping[str, str]) -> dict[str, Any]:
+    # A shared one is of no node that runs, so no abort removes it: others may have begun to use it.
+    owner = {NODE: volume.name.rpartition("-")[0]} if volume.shared else {}
     return {
         "Type": "volume",
-        "Source": name,
-        "Target": path,
+        "Source": volume.name,
+        "Target": volume.path,
+        **({"ReadOnly": True} if volume.read_only else {}),
         # They count only where Docker makes the volume now: they tell an abort that it is of this transaction.
-        "VolumeOptions": {"Labels": {**labels, ROLE: VOLUME, NETWORK: spec.network_key, PATH: path}},
+        "VolumeOptions": {
+            "Labels": {**labels, **owner, ROLE: VOLUME, NETWORK: spec.owner_of(volume.name), PATH: volume.path}
+        },
     }
 
 
-def _shared(volume: Volume, nfs: Mapping[str, str]) -> dict[str, Any]:
+def _nfs(volume: Volume, nfs: Mapping[str, str]) -> dict[str, Any]:
     """A volume that the engine mounts from an NFS server; it carries no label, because no host has its data."""
     options = ",".join(filter(None, (f"addr={nfs['server']}", nfs.get("options"))))
     driver = {"Name": "local", "Options": {"type": "nfs", "device": f":{nfs['path']}", "o": options}}

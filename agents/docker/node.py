@@ -162,9 +162,9 @@ class NodeContainers:
 
     async def _require_volume(self, spec: NodeSpec) -> None:
         """See that a committed node finds what it had: a new container would have nothing. Raises NodeError."""
-        if not spec.own_volumes and spec.is_member:
+        if spec.is_member and all(volume.shared for volume in spec.local_volumes):
             raise NodeError(f"the container of {spec.node} has gone, and what it had as a member of its cluster")
-        for volume in spec.own_volumes:
+        for volume in spec.local_volumes:
             if await self._engine.volume(volume.name) is None:
                 raise NodeError(
                     f"volume {volume.name} has gone from this host; bring it back, or begin with an empty one:"

@@ -74,7 +74,7 @@ def volume_facts(volume: Mapping[str, Any], note: str | None, cluster: str) -> V
 def _needed(spec: NodeSpec, image: Mapping[str, Any] | None) -> list[str]:
     """The names of the volumes that a node will have."""
     covered = {*(volume.path for volume in spec.volumes), *spec.container.get("tmpfs", ())}
-    own = [volume.name for volume in spec.own_volumes]
+    own = [volume.name for volume in spec.local_volumes]
     return own + [name for path, name in declared_volumes(spec.node, image).items() if path not in covered]
 
 
@@ -105,10 +105,10 @@ class Volumes:
 
     async def keep(self, spec: NodeSpec, volumes: Iterable[str]) -> None:
         """Note whose data the volumes of a committed node hold."""
-        shared = {volume.name for volume in spec.volumes if volume.nfs is not None}
-        names = [name for name in volumes if name not in shared and not is_nameless(name)]
-        if names:
-            await in_thread(self._notes.write, names, spec.network_key)
+        remote = {volume.name for volume in spec.volumes if volume.nfs is not None}
+        for name in volumes:
+            if name not in remote and not is_nameless(name):
+                await in_thread(self._notes.write, [name], spec.owner_of(name))
 
     async def adopt(self, name: str) -> None:
         """Note that a copy holds the data of its node."""
@@ -142,7 +142,7 @@ class Volumes:
             (spec, name, volume_facts(standing[name], notes.get(name), self._owner.cluster).network)
             for spec, name in needed if name in standing
         ]  # fmt: skip
-        return [self._objection(spec, name, network) for spec, name, network in found if network != spec.network_key]
+        return [self._objection(spec, name, owner) for spec, name, owner in found if owner != spec.owner_of(name)]
 
     def _objection(self, spec: NodeSpec, name: str, network: str | None) -> str:
         if network is not None:
@@ -152,7 +152,7 @@ class Volumes:
             )
         return (
             f"volume {name} is on this host, and nothing tells whose data it holds; if node {spec.node} of"
-            f" {spec.network_key} shall have it: echo {spec.network_key} > {self._notes.path(name)};"
+            f" {spec.network_key} shall have it: echo {spec.owner_of(name)} > {self._notes.path(name)};"
             f" if nobody needs it: docker volume rm {name}"
         )
 

@@ -150,7 +150,8 @@ def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
     keys = dict.fromkeys(where for one in drafts.values() for where, text in one.texts.items() if _KEY.search(text))
     if keys:
         yield f'A private key is in {", ".join(keys)}, for all who may see the document: make it one of "secrets"'
-    own = [draft.network for draft in drafts.values() if {} in draft.document.get("volumes", {}).values()]
+    volumes = {draft.network: draft.document.get("volumes", {}).values() for draft in drafts.values()}
+    own = [network for network, its in volumes.items() if any("nfs" not in one for one in its)]
     if own:
         text = f"The data that you have does not come along, and volumes begin empty ({', '.join(own)}): after the "
         yield text + "first apply bring it by odysseyctl exec -i or odysseyctl cp, as docs/compose.md shows"

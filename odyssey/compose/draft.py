@@ -91,12 +91,12 @@ class Draft:
         return path if posixpath.isabs(path) else posixpath.relpath(path, folder)
 
 
-def tidy(name: str, taken: Collection[str] = ()) -> str:
+def tidy(name: str, taken: Collection[str] = (), limit: int = NAME_LIMIT) -> str:
     """`name` as networks, platforms and secrets may be called, and none of `taken`."""
     base = re.sub(r"[^a-z0-9-]+", "-", name.lower()).strip("-")
-    base = (base if base[:1].isalpha() else f"n{base}")[:NAME_LIMIT].rstrip("-")
+    base = (base if base[:1].isalpha() else f"n{base}")[:limit].rstrip("-")
     found, number = base, 2
     while found in taken:
         ending = f"-{number}"
-        found, number = base[: NAME_LIMIT - len(ending)] + ending, number + 1
+        found, number = base[: limit - len(ending)] + ending, number + 1
     return found

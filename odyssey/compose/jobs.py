@@ -7,7 +7,7 @@ import string
 from collections.abc import Iterator, Mapping, Sequence
 
 from odyssey.compose.draft import Draft, Json
-from odyssey.compose.images import listed
+from odyssey.compose.mounts import is_holder
 
 _DONE = "service_completed_successfully"
 _TIMEOUT = 3600
@@ -41,16 +41,10 @@ def give_jobs(drafts: Mapping[str, Draft]) -> dict[str, Draft]:
     for name in jobs.keys() - owners.keys():
         text = 'ends, and so is no network; run it by hand, or as one of the "tasks" of one with its image'
         jobs[name].impossible("command", text)
-    idle = {name: draft for name, draft in drafts.items() if name not in jobs and _idle(draft)}
+    idle = {name: draft for name, draft in drafts.items() if name not in jobs and is_holder(draft.service)}
     for draft in idle.values():
         draft.impossible("image", "runs no program and ends at once, so it is no network; volumes need no holder here")
     return jobs | idle
-
-
-def _idle(draft: Draft) -> bool:
-    """Whether a service is only a shell without input, as those are that hold a volume for others."""
-    runs = draft.service.keys() & {"build", "command", "entrypoint", "tty", "stdin_open"}
-    return not runs and listed(draft.service.get("image", "")).partition(":")[0] in ("busybox", "alpine")
 
 
 def _lost(job: Draft, user: Draft) -> None:
@@ -60,6 +54,10 @@ def _lost(job: Draft, user: Draft) -> None:
         job.impossible("environment", f"{', '.join(lost)}: a task has the variables of {user.network}; say them there")
     if own := [path for path, what in job.document.get("volumes", {}).items() if not what]:
         job.impossible("volumes", f"{', '.join(own)}: a task has no volume of its own, and what it writes is lost")
+    has = user.document.get("volumes", {})
+    shared = {path: what for path, what in job.document.get("volumes", {}).items() if "shared" in what}
+    if other := [path for path, what in shared.items() if has.get(path) != what]:
+        job.impossible("volumes", f"{', '.join(other)}: a task has the volumes of {user.network}; say them there")
 
 
 def _awaited(user: Draft) -> list[str]:

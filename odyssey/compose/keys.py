@@ -299,7 +299,7 @@ KEYS: Mapping[str, Rule] = {
     "userns_mode": _HOST,
     "uts": _HOST,
     "volumes": _by(mounts.volumes),
-    "volumes_from": cannot("each node has its own volumes; what several need is a volume by NFS"),
+    "volumes_from": cannot("give both services the same named volume, which they share then"),
     "working_dir": _directory,
 }
 """The keys of a service in the order of their names."""

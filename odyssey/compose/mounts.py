@@ -16,6 +16,8 @@ from odyssey.compose.ports import dockerfile
 
 FILES_LIMIT, BYTES_LIMIT = 64, 256 << 10
 """Files of a network, and their bytes together, as platforms may have them."""
+SHARE_LIMIT = 24
+"""Characters of the name of a shared volume."""
 
 _SYSTEM = (
     "/proc", "/sys", "/dev", "/run", "/var/run", "/boot", "/lib", "/usr/src", "/var/lib/docker", "/etc/localtime",
@@ -84,8 +86,7 @@ def _volume(draft: Draft, mount: Json) -> None:
     if name is None and _code(draft):
         draft.changed("volumes", f"{target}: needless, as no folder is bound over what the image has there")
         return
-    _own(draft, target, {})
-    if _shared(draft, name):
+    if _local(draft, mount):
         return
     if options or declared.get("driver", "local") != "local":
         draft.changed("volumes", f"{name}: a volume of the node on its host, without driver and driver_opts")
@@ -93,23 +94,35 @@ def _volume(draft: Draft, mount: Json) -> None:
         draft.taken("volumes")
 
 
-def _shared(draft: Draft, source: str | None) -> bool:
-    """Whether several nodes have this volume or folder, which is told then: in the same words for each."""
-    users = [
-        name for name, service in draft.project.services.items()
-        if any(source and one.get("source") == source for one in service.get("volumes", ()))
-    ]  # fmt: skip
+def _local(draft: Draft, mount: Json) -> bool:
+    """Give a service a volume on its host; returns whether other nodes have it too."""
+    source, services = mount.get("source"), draft.project.services
+    users = [name for name, one in services.items() if source and source in _sources(one) and not is_holder(one)]
     replicas = draft.service.get("scale") or (draft.service.get("deploy") or {}).get("replicas") or 1
     if len(users) > 1:
-        who, each = f"{', '.join(users[:-1])} and {users[-1]}", "service"
+        who = f"{', '.join(users[:-1])} and {users[-1]}"
     elif users and shapes.number(replicas) > 1:
-        who, each = f"all replicas of {draft.name}", "node"
+        who = f"all replicas of {draft.name}"
     else:
+        _own(draft, mount["target"], {})
         return False
-    draft.impossible("volumes", f"{source}: one volume for {who}; here each has its own")
-    nfs = '{"nfs": {"server": ADDRESS, "path": PATH}}'
-    draft.steps.append(f"No {each} sees what another one writes into {source}; if it has to, say {nfs} for it")
+    names: dict[str, str] = {}
+    for one in sorted({one for service in services.values() for one in _sources(service)}):
+        names[one] = tidy(posixpath.basename(one), names.values(), SHARE_LIMIT)
+    read_only = {"readOnly": True} if mount.get("read_only") else {}
+    _own(draft, mount["target"], {"shared": names[str(source)], **read_only})
+    draft.changed("volumes", f"{source}: one volume for {who}, which therefore run on one host; it begins empty")
     return True
+
+
+def _sources(service: Json) -> list[str]:
+    return [one["source"] for one in service.get("volumes", ()) if one.get("source")]
+
+
+def is_holder(service: Json) -> bool:
+    """Whether a service is only a shell without input, as those are that hold a volume for others."""
+    runs = service.keys() & {"build", "command", "entrypoint", "tty", "stdin_open"}
+    return not runs and listed(service.get("image", "")).partition(":")[0] in ("busybox", "alpine")
 
 
 def of_image(draft: Draft) -> None:
@@ -147,19 +160,19 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
         text = f"{source}: comes with the image that is built from it; after a change build it again"
         draft.changed("volumes", text)
     elif found is None or _empty(found):
-        _own(draft, target, {})
-        _shared(draft, source)
+        if _local(draft, mount):
+            return
         if found is None:
             draft.guessed("volumes", f"{source} is not there: an empty volume of the node at {target}")
         else:
             draft.changed("volumes", f"{source}: a volume of the node at {target}")
-    elif found.files is None or (not mount.get("read_only") and _written(target, found.files)):
-        if mount.get("read_only"):
+    elif (written := _written(draft, source, found)) or found.files is None:
+        if not written:
             text = f"{source}: too large for files, or unreadable; build it into the image, or use a volume by NFS"
             draft.impossible("volumes", text)
             return
-        _own(draft, target, {})
-        _shared(draft, source)
+        if _local(draft, mount):
+            return
         draft.changed("volumes", f"{source}: a volume of the node at {target}, which begins empty: copy what it needs")
     else:
         join = posixpath.join
@@ -170,9 +183,12 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
             draft.guessed("volumes", f'{text} "volumes": {{"{target}": {{}}}} in place of these files')
 
 
-def _written(target: str, files: Mapping[str, File]) -> bool:
-    """Whether a program keeps its data in this folder."""
-    return bool(_DATA.search(f"{target}/")) or any(map(_database, files.values()))
+def _written(draft: Draft, source: str, folder: Folder) -> bool:
+    """Whether a program keeps its data in this folder: that of any service, for the others have to see them."""
+    mounts = (one for service in draft.project.services.values() for one in service.get("volumes", ()))
+    targets = [one["target"] for one in mounts if one.get("source") == source and not one.get("read_only")]
+    data = folder.files is None or any(map(_database, folder.files.values()))
+    return any(data or _DATA.search(f"{target}/") for target in targets)
 
 
 def _database(file: File) -> bool:

@@ -43,7 +43,7 @@ def container_faults(network: Network, inventory: Inventory) -> Iterator[Fault]:
 def _nfs_faults(network: Network, inventory: Inventory) -> Iterator[Fault]:
     """A server knows only the host that mounts, on the management network: it cannot tell platforms apart."""
     allowed = inventory.exports(network.platform)
-    for place, nfs in network.shared.items():
+    for place, nfs in network.nfs.items():
         path, folder = network_path(network.name, "volumes", place, "nfs"), f"{nfs['server']}:{nfs['path']}"
         if not any(_within(folder, one.rstrip("/")) and one.startswith(f"{nfs['server']}:/") for one in allowed):
             line = json.dumps({"allow": {"nfs": {network.platform: [folder]}}})[1:-1]
@@ -81,7 +81,7 @@ def _mount_faults(network: Network) -> Iterator[Fault]:
 
 
 def _folders(network: Network) -> Iterator[tuple[str, str]]:
-    for place in (*network.own_paths, *network.shared):
+    for place in (*network.own_paths, *network.shares, *network.nfs):
         parts = ("stateful", "volume") if place == network.first_path else ("volumes", place)
         yield network_path(network.name, *parts), place
     for place in network.container.get("tmpfs", ()):

@@ -17,6 +17,9 @@ CONTROLLER = "controller"
 
 An agent's participant name is its host's name."""
 
+SHARED = "-shared"
+"""How the name ends under which a shared volume is listed as a network."""
+
 NETCONF = "netconf"
 """Participant name of the daemon that configures switches by NETCONF."""
 
@@ -70,7 +73,7 @@ def volume_name(node: str, path: str | None = None) -> str:
     return f"{node}-data" if path is None else f"{node}-{hashlib.sha256(path.encode()).hexdigest()[:12]}"
 
 
-def shared_volume(nfs: Mapping[str, Any]) -> str:
+def nfs_volume(nfs: Mapping[str, Any]) -> str:
     """What a folder of an NFS server is called on every host that mounts it so."""
     return f"nfs-{schemas.mark(nfs)}"
 

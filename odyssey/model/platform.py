@@ -11,7 +11,7 @@ from typing import Any
 
 from odyssey.model.holdings import secrets_of
 from odyssey.model.inventory import L4Port, Resources, parse_ports
-from odyssey.model.naming import full_key, network_key, volume_name
+from odyssey.model.naming import SHARED, full_key, network_key, node_name, volume_name
 from odyssey.model.revisions import CONTAINER, Recipe, Update
 from odyssey.model.thresholds import IDLE, Threshold
 
@@ -95,16 +95,44 @@ class Scale:
 
 
 @dataclass(frozen=True, slots=True)
+class Share:
+    """A volume that all have who call it `name` in a platform, as one of them mounts it."""
+
+    platform: str
+    name: str
+    read_only: bool = False
+
+    @property
+    def network(self) -> str:
+        """The name of the network in whose place it is listed; the platform cannot have one that is called so."""
+        return f"{self.name}{SHARED}"
+
+    @property
+    def key(self) -> str:
+        """The cluster-wide name of that network."""
+        return f"{self.platform}/{self.network}"
+
+    @property
+    def node(self) -> str:
+        """The node that it belongs to, which never runs."""
+        return node_name(self.platform, self.network, 1)
+
+    @property
+    def volume(self) -> str:
+        """Its name on its host."""
+        return volume_name(self.node)
+
+
+@dataclass(frozen=True, slots=True)
 class Network:
     """One tier of a platform, as nodes of its `revision` are made from it.
 
     `depends_on` is by the keys of networks (``shop/db``), and `ordered` are those of them that start before this one.
     `health`, `on_change`, `metrics` and `control` are documents with every default filled in; `served` is the first TCP
     port that others may use, which is checked where the document says nothing of health. `volumes` are the node's own:
-    their names by path, of a node that is called so; `shared` are the others. `container` is whatever else is said of
-    containers, as the schema ``container`` has it. `image_id` is what the image's reference meant when the revision was
-    wished for, None where nobody knew. `secret_versions` are those
-    of the revision.
+    their names by path, of a node that is called so; `shares` and `nfs` are the others. `container` is whatever else is
+    said of containers, as the schema ``container`` has it. `image_id` is what the image's reference meant when the
+    revision was wished for, None where nobody knew. `secret_versions` are those of the revision.
     """
 
     platform: str
@@ -138,7 +166,8 @@ class Network:
     reaches: Mapping[str, Reach] = field(default_factory=dict)
     served: L4Port | None = None
     own_paths: tuple[str, ...] = ()
-    shared: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    shares: Mapping[str, Share] = field(default_factory=dict)
+    nfs: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     tasks: tuple[Task, ...] = ()
     container: Mapping[str, Any] = field(default_factory=dict)
     first_path: str | None = None
@@ -158,8 +187,8 @@ class Network:
 
     @property
     def stateful(self) -> bool:
-        """Whether its nodes have volumes of their own, and return to the hosts where those are."""
-        return bool(self.own_paths)
+        """Whether its nodes have volumes on a host: they return there, and each ends before its successor starts."""
+        return bool(self.own_paths or self.shares)
 
     def volumes(self, node: str) -> dict[str, str]:
         """The names of a node's own volumes by path."""
@@ -176,7 +205,7 @@ class Network:
         resources = self.cpu_limit, self.resources.memory
         # How often it is asked counts for new nodes; a wrong question would keep every later node from starting.
         question = {name: value for name, value in self.health.items() if self.checked and name not in HEALTH}
-        volumes = frozenset(self.own_paths), self.shared
+        volumes = frozenset(self.own_paths), {**self.nfs, **self.shares}
         return Recipe(
             self.image, self.command, self.environment, self.secrets, resources, question, volumes, self.container,
             self.tasks,
@@ -213,7 +242,11 @@ class Network:
         depends_on = {full_key(platform, other): entry for other, entry in document.get("dependsOn", {}).items()}
         first = document["stateful"]["volume"] if document.get("stateful") else None
         volumes = {**({first: {}} if first is not None else {}), **document.get("volumes", {})}
-        own = tuple(sorted(path for path, volume in volumes.items() if "nfs" not in volume))
+        own = tuple(sorted(path for path, volume in volumes.items() if not volume.keys() & {"shared", "nfs"}))
+        shares = {
+            path: Share(platform, volume["shared"], volume.get("readOnly", False))
+            for path, volume in sorted(volumes.items()) if "shared" in volume and "nfs" not in volume
+        }  # fmt: skip
         resources = Resources.parse({**RESOURCES, **document.get("resources", {})})
         return cls(
             platform=platform,
@@ -241,13 +274,14 @@ class Network:
             stop_grace=document.get("stopGrace"),
             metrics={"timeout": ON_CHANGE_TIMEOUT, **document["metrics"]} if "metrics" in document else None,
             control={**CONTROL, **document["control"]} if "control" in document else None,
-            update=Update.parse(document.get("update", {}), stateful=bool(own)),
+            update=Update.parse(document.get("update", {}), stateful=bool(own or shares)),
             ordered=frozenset(key for key, entry in depends_on.items() if entry.get("ordered", True)),
             exported_to=frozenset(document.get("exportedTo", ())),
             reaches={border: _reach(entry) for border, entry in sorted(document.get("reaches", {}).items())},
             served=served,
             own_paths=own,
-            shared={path: volume["nfs"] for path, volume in volumes.items() if "nfs" in volume},
+            shares=shares,
+            nfs={path: volume["nfs"] for path, volume in volumes.items() if "nfs" in volume},
             tasks=tuple(_task(task, entry) for task, entry in sorted(document.get("tasks", {}).items())),
             container={part: document[part] for part in CONTAINER if part in document},
             first_path=first,

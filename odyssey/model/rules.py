@@ -41,6 +41,7 @@ def platform_faults(platform: Platform, snapshot: Snapshot) -> tuple[Fault, ...]
     found += label_faults(platform, snapshot.inventory)
     found += _clashes(platform, snapshot)
     found += _task_clashes(platform, snapshot)
+    found += _share_faults(platform)
     return by_path(found)
 
 
@@ -151,6 +152,18 @@ def _clashes(platform: Platform, snapshot: Snapshot) -> Iterator[Fault]:
             yield fault(path, network.name, f"another name: nodes would be called like those of {namesake}")
 
 
+def _share_faults(platform: Platform) -> Iterator[Fault]:
+    for network in platform.networks.values():
+        for path, said in platform.document["networks"][network.name].get("volumes", {}).items():
+            if {"shared", "nfs"} <= said.keys() or ("readOnly" in said and "shared" not in said):
+                expected = "nothing, nfs, or shared with or without readOnly"
+                yield fault(network_path(network.name, "volumes", path), " and ".join(sorted(said)), expected)
+        for path, share in network.shares.items():
+            if share.network in platform.networks:
+                expected = f"another name: it would be taken for a volume of the network {share.network}"
+                yield fault(network_path(network.name, "volumes", path, "shared"), share.name, expected)
+
+
 def _task_clashes(platform: Platform, snapshot: Snapshot) -> Iterator[Fault]:
     """Tasks whose nodes would have one name: each would wait for the other, and their logs go by that name."""
     others = (one for one in (*snapshot.platforms.values(), *snapshot.wanted.values()) if one.name != platform.name)
@@ -204,10 +217,14 @@ def _frozen_faults(old: Network, new: Network, nodes: int) -> Iterator[Fault]:
             )
 
 
+def _volumes(network: Network) -> str:
+    return _own_volumes(network) + (", and shared ones" if network.shares else "")
+
+
 def _own_volumes(network: Network) -> str:
     if network.first_path is not None:  # it has a name of its own on the hosts
         return f"volumes of their own, that of stateful at {network.first_path}"
-    return "volumes of their own" if network.stateful else "none of their own"
+    return "volumes of their own" if network.own_paths else "none of their own"
 
 
 _FROZEN: Mapping[str, Callable[[Network], Any]] = {
@@ -215,7 +232,7 @@ _FROZEN: Mapping[str, Callable[[Network], Any]] = {
     "subnet6": lambda network: str(network.subnet6) if network.subnet6 is not None else None,
     "service": lambda network: network.service.addresses() if network.service is not None else None,
     "vlan": lambda network: network.vlan,
-    "volumes": _own_volumes,
+    "volumes": _volumes,
     "control": lambda network: "a cluster (control and peers)" if network.clustered else "no cluster",
 }
 """What binds nodes to each other or to their data: no node can have it otherwise than the rest."""

@@ -29,11 +29,12 @@ async def copy_volumes(
     It ends when the source is lost: the target would wait minutes for one that hangs, while the node may be stopped.
     And it ends when it would be in vain, which is how people end it.
     """
+    of_network = step.network in state().networks  # a shared volume is of none
 
     def futile() -> str | None:
         if step.source not in questions.agents():
             return f"the agent of {step.source} was lost"
-        if step.network not in state().networks:
+        if of_network and step.network not in state().networks:
             return f"{step.network} was removed"
         closed = state().closed(step.target)
         return f"host {step.target}: {closed}" if closed else None

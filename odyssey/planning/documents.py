@@ -8,7 +8,7 @@ from typing import Any
 
 import schemas
 from odyssey.model.inventory import Inventory, L4Port
-from odyssey.model.naming import binding_document, network_document, service_document, shared_volume, short_key
+from odyssey.model.naming import binding_document, network_document, nfs_volume, service_document, short_key
 from odyssey.model.platform import Network, Platform, ServiceAddress
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, DRAINING, NetworkState, NodeState
@@ -188,7 +188,12 @@ def node_spec(
 
 def _volumes(node: NodeState, network: Network) -> list[dict[str, Any]]:
     own = [{"name": name, "path": path} for path, name in network.volumes(node.name).items()]
-    return own + [{"name": shared_volume(nfs), "path": path, "nfs": dict(nfs)} for path, nfs in network.shared.items()]
+    shared = [
+        {"name": one.volume, "path": path, "shared": one.network, "readOnly": one.read_only}
+        for path, one in network.shares.items()
+    ]
+    nfs = [{"name": nfs_volume(nfs), "path": path, "nfs": dict(nfs)} for path, nfs in network.nfs.items()]
+    return [*own, *shared, *nfs]
 
 
 def _tagging(network: Network, nics: list[str]) -> dict[str, Any]:

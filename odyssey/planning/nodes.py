@@ -18,6 +18,7 @@ from odyssey.planning.images import Image, resolve_image
 from odyssey.planning.names import linger
 from odyssey.planning.operations import ADD, RETIRE, WITHDRAW, Draft
 from odyssey.planning.placement import Allocator
+from odyssey.planning.sharing import note_homes, shared_home
 from odyssey.planning.steps import CopyStep, Fetch, LingerStep, PlanRefused
 from odyssey.planning.targets import Target, fresh
 from odyssey.planning.tasks import run_tasks
@@ -267,7 +268,8 @@ def _starting(builder: Builder, nodes: Sequence[NodeState], phase: str, copy: Co
     if copy is not None:
         draft.adopt(copy.target, copy.node, copy.volumes)
     keys = {node.key for node in nodes}
-    stateful = (key for key in keys if builder.network(key).stateful)
+    stateful = (key for key in keys if builder.network(key).own_paths)
+    note_homes(draft, builder.now, ((node, builder.definition(node)) for node in nodes))
     builder.recount(draft, keys, {key: {one.name: one.host for one in nodes if one.key == key} for key in stateful})
     builder.serve(draft, "admit")
     _specify(builder, draft, nodes)
@@ -294,7 +296,8 @@ def _placed(
             continue
         try:
             image = images[network.key] = images.get(network.key) or resolve_image(network, builder.now)
-            host, address = allocator.place(network, name, image, homes[name])
+            shared = shared_home(network, builder.now, may_be_new=builder.options.new_volumes)
+            host, address = allocator.place(network, name, image, homes[name], shared)
         except PlanRefused as refused:
             builder.homeless.append(network)
             # One fault for each path: the next node of the network fails for the same reason.

@@ -23,6 +23,7 @@ from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import STANDBY, NodeState
 from odyssey.planning.images import Image
 from odyssey.planning.separation import Separation
+from odyssey.planning.sharing import sharers
 from odyssey.planning.steps import PlanRefused
 from odyssey.planning.volumes import mounts, other_owner
 from rdmp.texts import plural
@@ -156,6 +157,7 @@ class Allocator:
             for name, volume in (snapshot.volumes_of(host) or {}).items():
                 self._left.setdefault((host, volume.node), {})[name] = volume
         self._sites: dict[str, str | None] = {}  # by platform, of its networks that keep together
+        self._shared: dict[str, str] = {}  # by platform, the host of its shared volumes
         self.left_out: Mapping[str, str] = {}
         """What spoke against the other hosts when the last node was placed."""
 
@@ -172,17 +174,22 @@ class Allocator:
                     self._spreads[network.key].take(self._rooms[node.host].host, node.key, node.revision)
         return self._spreads[network.key]
 
-    def place(self, network: Network, node: str, image: Image, home: str | None) -> tuple[str, IPv4Address]:
+    def place(
+        self, network: Network, node: str, image: Image, home: str | None, shared: str | None = None
+    ) -> tuple[str, IPv4Address]:
         """The host and the address of a new node. Raises PlanRefused with the numbers of each host.
 
         A stateful node with a `home` goes there or nowhere: its volume is there. One without begins with a new one, so
         it goes nowhere where a volume of that name is. Others go where an earlier node of the name left something, if
-        that host is as good as any.
+        that host is as good as any. `shared` is the host of its shared volumes, if they have one.
         """
+        if network.shares:
+            shared = shared or self._shared.get(network.platform) or home
+            shared = self._shared[network.platform] = shared or self._for_all(network, node, image)
         reasons: dict[str, str] = {}
         ranks: dict[str, _Rank] = {}
         for name, room in self._rooms.items():
-            reason = self._objection(room, network, node, image, home)
+            reason = self._objection(room, network, node, image, home, shared)
             if reason is not None:
                 reasons[name] = reason
                 continue
@@ -192,6 +199,7 @@ class Allocator:
             full = room.standby[network.key], room.nodes, room.used()  # one host shall not take all standby nodes along
             ranks[name] = (pull, foreign, crowd, (name, node) not in self._left, lacks, *full, name)
         if network.keep and ranks:
+            home = home or shared
             site = self._site(network, ranks, home)
             apart = [name for name in ranks if home is None and site_name(self._rooms[name].host) != site]
             reasons |= dict.fromkeys(apart, f"{network.key} keeps to {site_text(site)}")
@@ -235,10 +243,31 @@ class Allocator:
         expected += "; ".join(f"{site_text(site)}: {lack}" for site, lack in lacks.items())
         raise PlanRefused(fault(network_path(network.name, "placement", "keep"), network.keep, expected))
 
-    def _objection(self, room: Room, network: Network, node: str, image: Image, home: str | None) -> str | None:
+    def _for_all(self, network: Network, node: str, image: Image) -> str:
+        """The least used host with room for all who share volumes. Raises PlanRefused with the numbers of each."""
+        networks = sharers(self._snapshot, network.platform)
+        trials = {name: replace(room) for name, room in self._rooms.items()}
+        lacks = {
+            name: self._objection(room, network, node, image, None, None)
+            or ", ".join(_unplaced(self._snapshot, networks, [room]))
+            for name, room in trials.items()
+        }
+        site = kept_site(self._snapshot, network.platform) if any(one.keep for one in networks) else None
+        if fitting := [room for name, room in trials.items() if not lacks[name]]:
+            best = min(fitting, key=lambda room: (site not in (None, site_name(room.host)), room.used()))
+            return best.host.name
+        expected = "one host for all who share volumes; " + "; ".join(f"{host}: {why}" for host, why in lacks.items())
+        keys = ", ".join(one.key for one in networks)
+        raise PlanRefused(fault(network_path(network.name, "volumes"), keys, expected))
+
+    def _objection(
+        self, room: Room, network: Network, node: str, image: Image, home: str | None, shared: str | None
+    ) -> str | None:
         name = room.host.name
         if home is not None and name != home:
             return f"the node's volume is on {home}"
+        if shared is not None and name != shared:
+            return f"the shared volumes of {network.platform} are on {shared}"
         left = self._left.get((name, node), {})
         for volume, facts in left.items():
             owner = other_owner(self._snapshot, name, facts, network.key)
@@ -251,7 +280,7 @@ class Allocator:
         if name in self._snapshot.avoid:
             return f"refused: {self._snapshot.avoid[name]}"
         state = self._snapshot.networks.get(network.key)
-        returning = home is not None and state is not None and node in state.returning
+        returning = (home or shared) is not None and state is not None and node in state.returning
         if (closed := self._snapshot.closed(name, returning=returning)) is not None:
             return closed
         if not room.host.matches(network.labels):

@@ -305,7 +305,7 @@ _FIELDS: Mapping[str, Callable[[Network], Any]] = {
     "keep": lambda network: network.keep,
     "drain": lambda network: network.drain_timeout,
     "stopGrace": lambda network: network.stop_grace,
-    "volumes": lambda network: sorted((*network.own_paths, *network.shared)),
+    "volumes": lambda network: sorted((*network.own_paths, *network.shares, *network.nfs)),
     "secrets": lambda network: sorted(network.secrets),
     "environment": lambda network: dict(network.environment),
     "command": lambda network: network.command,

@@ -9,7 +9,7 @@ from dataclasses import replace
 from odyssey.model.faults import fault, network_path
 from odyssey.model.holdings import Volume
 from odyssey.model.naming import volume_name
-from odyssey.model.platform import Network
+from odyssey.model.platform import Network, Share
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.operations import listed
@@ -59,7 +59,19 @@ def is_old(snapshot: Snapshot, host: str, volume: Volume) -> bool:
 def is_awaited(snapshot: Snapshot, host: str, volume: Volume) -> bool:
     """Whether the volume's node is wanted, does not serve now, and will come back to it."""
     state = snapshot.networks.get(volume.network or "")
-    return state is not None and volume.node in state.returning and not is_old(snapshot, host, volume)
+    awaited = volume.node in state.returning if state is not None else bool(sharing(snapshot, volume))
+    return awaited and not is_old(snapshot, host, volume)
+
+
+def sharing(snapshot: Snapshot, volume: Volume) -> list[str]:
+    """The networks that share a volume, as far as they have nodes or want some."""
+    nodes = (*snapshot.nodes.values(), *snapshot.pending.values())
+    platform = (volume.network or "").partition("/")[0]
+    used = [snapshot.made(*one) for one in {(node.key, node.revision) for node in nodes if node.platform == platform}]
+    for key, state in snapshot.networks.items():
+        if key.startswith(f"{platform}/") and (network := snapshot.network(key)) and (state.count or network.wakes):
+            used.append(network)
+    return sorted({one.key for one in used if one and any(it.key == volume.network for it in one.shares.values())})
 
 
 def other_owner(snapshot: Snapshot, host: str, volume: Volume, key: str) -> str | None:
@@ -92,22 +104,27 @@ def find_home(network: Network, node: str, snapshot: Snapshot, *, may_be_new: bo
     Raises PlanRefused if it had some and would find none of them, unless they `may_be_new`. Where a volume came to the
     document since, that one begins empty.
     """
-    if not network.stateful:
+    if not network.own_paths:
         return None
     names = network.volumes(node).values()
-    left = _left_by(snapshot, node, names)
-    holders = sorted({host for host, volume in left if other_owner(snapshot, host, volume, network.key) is None})
-    home = snapshot.homes().get(network.key, {}).get(node)
-    if home is not None:
-        home = present_name(snapshot, node, home)
-    elif len(holders) == 1:
-        home = holders[0]  # of a platform of this name that an earlier version removed
-    reason = _missing(snapshot, names, home, holders)
+    home, reason = locate(network.key, node, names, snapshot)
     if reason is None or may_be_new:
         return home if reason is None else None
     expected = f"the volume of {node} within reach; --new-volume lets it begin with an empty one"
     part = ("stateful", "volume") if network.first_path is not None else ("volumes",)
     raise PlanRefused(fault(network_path(network.name, *part), f"{listed(names)} {reason}", expected))
+
+
+def locate(key: str, node: str, names: Collection[str], snapshot: Snapshot) -> tuple[str | None, str | None]:
+    """The host of the volumes of a node of `key`, None if there never were any; and why they are not there."""
+    left = _left_by(snapshot, node, names)
+    holders = sorted({host for host, volume in left if other_owner(snapshot, host, volume, key) is None})
+    home = snapshot.homes().get(key, {}).get(node)
+    if home is not None:
+        home = present_name(snapshot, node, home)
+    elif len(holders) == 1:
+        home = holders[0]  # of a platform of this name that an earlier version removed, or of a start that failed
+    return home, _missing(snapshot, names, home, holders)
 
 
 def _missing(snapshot: Snapshot, names: Iterable[str], home: str | None, holders: list[str]) -> str | None:
@@ -126,7 +143,8 @@ def _missing(snapshot: Snapshot, names: Iterable[str], home: str | None, holders
 def uncovered(network: Network, snapshot: Snapshot) -> tuple[str, ...]:
     """The paths that a network's image declares as volumes and on which its document puts nothing."""
     declared = (held.declared.get(network.image, ()) for held in snapshot.holdings.values())
-    covered = {*network.own_paths, *network.shared, *network.container.get("tmpfs", ()), *network.secrets.values()}
+    volumes = (*network.own_paths, *network.shares, *network.nfs)
+    covered = {*volumes, *network.container.get("tmpfs", ()), *network.secrets.values()}
     return tuple(path for path in next(filter(None, declared), ()) if path not in covered)
 
 
@@ -134,6 +152,11 @@ def made(snapshot: Snapshot, node: NodeState) -> dict[str, str]:
     """The names of a node's own volumes by path, as its revision has them."""
     network = snapshot.definition(node)
     return network.volumes(node.name) if network is not None else {}
+
+
+def _shares(snapshot: Snapshot, node: NodeState) -> Iterable[Share]:
+    network = snapshot.definition(node)
+    return network.shares.values() if network is not None else ()
 
 
 def volume_changes(before: Snapshot, after: Snapshot) -> Iterator[Change]:
@@ -147,6 +170,10 @@ def volume_changes(before: Snapshot, after: Snapshot) -> Iterator[Change]:
             found, which = (node.host, name) in known, f"{path}, " if len(own) > 1 else ""
             text = f"{which}{'found' if found else 'new and empty'} on {node.host}"
             yield Change("~" if found else "+", "volume", node.name, text)
+    shared = {one.volume: node.host for node in starting.values() for one in _shares(after, node)}
+    for name, host in sorted(shared.items()):
+        found = (host, name) in known
+        yield Change("~" if found else "+", "volume", name, f"{'found' if found else 'new and empty'} on {host}")
     leaving = _hosts(before) - _hosts(after)
     for (host, name), volume in sorted(known.items()):
         if present_name(after, volume.node, host) != host:

@@ -16,9 +16,9 @@ from typing import Any
 
 from odyssey.model.faults import fault
 from odyssey.model.holdings import secret_key
-from odyssey.model.naming import network_key, node_ordinal
+from odyssey.model.naming import SHARED, network_key, node_ordinal
 from odyssey.model.platform import Network as NetworkDefinition
-from odyssey.model.platform import Platform
+from odyssey.model.platform import Platform, Share
 from odyssey.model.revisions import BAD, BY_HAND, PAUSED, UNDOING, Rollout
 from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
@@ -46,6 +46,7 @@ from odyssey.planning.goals import (
     RolloutGoal,
     ScaleGoal,
     SecretGoal,
+    SharedHomeGoal,
     WeighGoal,
 )
 from odyssey.planning.goals.hosts import existing
@@ -271,8 +272,12 @@ class Node(ServiceClass):
         return WeighGoal(network.platform, network.name, str(self.name), self.weight)
 
     @service("moveVolume")
-    def move(self, snapshot: Snapshot) -> HomeGoal:
-        """The node called `name` goes to `host`, with its volumes."""
+    def move(self, snapshot: Snapshot) -> HomeGoal | SharedHomeGoal:
+        """The node called `name` goes to `host`, with its volumes; or the shared volume that is listed under it."""
+        platform, name = str(self.parent_object.parent_object.platform), self.parent_object.name
+        share = Share(platform, name.removesuffix(SHARED))
+        if share.node == self.name and share.key not in snapshot.networks:
+            return SharedHomeGoal(platform, share.name, self.host)
         network = self.parent_object.existing(snapshot)
         return HomeGoal(network.platform, network.name, str(self.name), self.host)
 

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-from odyssey.model.naming import volume_name
+from odyssey.model.naming import SHARED, volume_name
 from odyssey.model.platform import HEALTH, Network, usual_check
 from odyssey.model.revisions import DONE, PAUSED, RUNNING, TEMPLATE, Revision, Rollout
 from odyssey.settling.members import Json
@@ -21,10 +21,17 @@ def first_path(spec: Json) -> str | None:
     return next((one["path"] for one in spec.get("volumes", ()) if one["name"] == volume_name(spec["node"])), None)
 
 
+def _volume(told: Json) -> Json:
+    """A volume of a node, as a document says it."""
+    if "shared" in told:
+        return {"shared": told["shared"].removesuffix(SHARED), **({"readOnly": True} if told["readOnly"] else {})}
+    return {"nfs": told["nfs"]} if "nfs" in told else {}
+
+
 def described(spec: Json, document: Json) -> dict[str, Any]:
     """The document of a network, changed so that it makes the node of `spec`."""
     volumes, first = spec.get("volumes", ()), first_path(spec)
-    others = {one["path"]: {"nfs": one["nfs"]} if "nfs" in one else {} for one in volumes if one["path"] != first}
+    others = {one["path"]: _volume(one) for one in volumes if one["path"] != first}
     told = {
         **{name: spec.get(name) for name in _AS_TOLD}, "health": spec.get("health") or {"type": "process"},
         "stateful": first and {"volume": first}, "volumes": others, "tasks": document.get("tasks"),

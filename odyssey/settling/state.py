@@ -328,7 +328,7 @@ class _Settling:
         ran = {(node, host) for _, node, host in used}
         for key, old in self.state.homes().items():
             homes = {node: last[node] if (node, host) in ran else host for node, host in old.items()}
-            if (network := self.state.network(key)) is not None and network.stateful:
+            if (network := self.state.network(key)) is not None and network.own_paths:
                 homes |= {node.name: node.host for node in self.state.nodes_of(key)}
             # The old host may have lost its journal, and the other one have a copy from before a move.
             for node in sorted(node for node, host in homes.items() if last.get(node, host) != host):
@@ -340,6 +340,9 @@ class _Settling:
                 self._set({naming.network_document(key): replace(self.state.networks[key], homes=homes).document()})
             elif homes != old:
                 self._set({naming.homes_document(key): {"homes": homes}})
+        for running in self.state.nodes.values():
+            for share in made.shares.values() if (made := self.state.definition(running)) is not None else ():
+                self._set({naming.homes_document(share.key): {"homes": {share.node: running.host}}})
 
     def images(self) -> None:
         """Forget what was loaded: a name may mean a newer image by now, and the next apply would go back."""

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from odyssey.planning.goals.goal import Goal, plan
-from odyssey.planning.goals.homes import HomeGoal
+from odyssey.planning.goals.homes import HomeGoal, SharedHomeGoal
 from odyssey.planning.goals.hosts import FenceGoal, HostGoal, LoseHostGoal, ReleaseGoal
 from odyssey.planning.goals.images import ImageNamesGoal
 from odyssey.planning.goals.inventory import InventoryGoal
@@ -63,6 +63,7 @@ __all__ = [
     "RunGoal",
     "ScaleGoal",
     "SecretGoal",
+    "SharedHomeGoal",
     "StartGoal",
     "TaskGoal",
     "TellGoal",

@@ -13,18 +13,19 @@ from typing import Any
 
 from odyssey.model.faults import fault
 from odyssey.model.holdings import Volume
-from odyssey.model.naming import network_document, node_document, node_ordinal
-from odyssey.model.platform import Network
+from odyssey.model.naming import homes_document, network_document, node_document, node_ordinal, platform_document
+from odyssey.model.platform import Network, Share
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from odyssey.planning.builder import Builder
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.goals.nodes import EnsureNodes, NetworkGoal
 from odyssey.planning.nodes import drain, retire, start, turn
-from odyssey.planning.operations import ADD, Draft
+from odyssey.planning.operations import ADD, Draft, listed
 from odyssey.planning.placement import Allocator
+from odyssey.planning.sharing import sharers
 from odyssey.planning.steps import CopyStep, PlanRefused
-from odyssey.planning.volumes import other_owner, present_name
+from odyssey.planning.volumes import locate, other_owner, present_name, sharing
 
 _NODE = "$.data[0].System.Network.Node"
 
@@ -42,8 +43,8 @@ class HomeGoal(NetworkGoal):
         source = self._home(now, network)
         if source == self.host:
             return ()
-        volumes = self._volumes(now, network, source)
-        self._require_target(now, network, volumes)
+        volumes = _volumes(now, network.key, self.node, network.volumes(self.node).values(), source)
+        _require_target(now, network.key, self.node, volumes, self.host, [network.labels])
         paths = {name: volume.path for name, volume in volumes.items()}
         copy = CopyStep(self.node, network.key, paths, source, now.holdings[source].exchange or "", self.host)
         builder.wait(copy)
@@ -68,52 +69,13 @@ class HomeGoal(NetworkGoal):
 
     def _home(self, now: Snapshot, network: Network) -> str:
         homes = now.networks[network.key].homes
-        if not network.stateful:
+        if not network.own_paths:
             expected = "a node whose network has volumes of its own; odysseyctl host drain moves all others"
             raise PlanRefused(fault(f"{_NODE}.name", self.node, expected))
         if self.node not in homes:
             expected = f"a node of {network.key} that has volumes: {', '.join(sorted(homes)) or 'there is none'}"
             raise PlanRefused(fault(f"{_NODE}.name", self.node, expected))
         return present_name(now, self.node, homes[self.node])
-
-    def _volumes(self, now: Snapshot, network: Network, source: str) -> dict[str, Volume]:
-        """All that the node has on its host, also what its image declares. Raises PlanRefused."""
-        told = now.volumes_of(source)
-        volumes = {
-            name: replace(volume, unfinished=False)
-            for name, volume in sorted((told or {}).items())
-            if volume.node == self.node and other_owner(now, source, volume, network.key) is None
-        }
-        if told is None:
-            why = "does not answer"
-        elif not now.holdings[source].exchange:
-            why = "does not listen for other hosts ([agent] listen)"
-        elif any(node.name == self.node for node in now.left_behind()):
-            why = f"was lost, and {self.node} has not ended there yet"
-        elif not volumes.keys() & set(network.volumes(self.node).values()):
-            why = "does not have them any more"
-        else:
-            return volumes
-        raise PlanRefused(fault(f"{_NODE}.name", self.node, f"its volumes within reach; {source} {why}"))
-
-    def _require_target(self, now: Snapshot, network: Network, volumes: Mapping[str, Volume]) -> None:
-        hosts = now.inventory.hosts if now.inventory is not None else {}
-        if self.host not in hosts:
-            raise PlanRefused(fault(f"{_NODE}.host", self.host, f"a host of the inventory: {', '.join(hosts)}"))
-        told = now.volumes_of(self.host)
-        older = [
-            f"{self.host}/{name}" for name, one in sorted((told or {}).items())
-            if one.node == self.node and not (name in volumes and one.unfinished and one.network == network.key)
-        ]  # fmt: skip
-        if told is None:
-            why = "it does not answer"
-        elif older:
-            why = f"it has older ones of that node; if nobody needs them: odysseyctl volume rm {' '.join(older)}"
-        elif not hosts[self.host].matches(network.labels):
-            why = "its labels do not match"
-        elif not (why := now.closed(self.host) or ""):
-            return
-        raise PlanRefused(fault(f"{_NODE}.host", self.host, f"a host that can take the volumes; {why}"))
 
     def _stop(self, builder: Builder, network: Network) -> str | None:
         """Let the node end if it runs; returns the phase in which it has to come back, None if nobody wants it."""
@@ -139,3 +101,79 @@ class HomeGoal(NetworkGoal):
     def undone(self, before: Snapshot) -> Goal:
         names = tuple(self.admitted(before) & {self.node})
         return EnsureNodes(self.platform, self.network, names, self.wanted(before), hold=self.held(before))
+
+
+@dataclass(frozen=True)
+class SharedHomeGoal(Goal):
+    """The volume that a platform shares by `name` is on `host`. Nobody may have it meanwhile."""
+
+    kind = "sharedHome"
+    platform: str
+    name: str
+    host: str
+
+    def plan(self, builder: Builder) -> Iterable[str]:
+        now, share = builder.now, Share(self.platform, self.name)
+        source, _ = locate(share.key, share.node, [share.volume], now)
+        if source is None:
+            raise PlanRefused(fault(f"{_NODE}.name", share.node, "a volume that is on one host (odysseyctl volume ls)"))
+        if source == self.host:
+            return ()
+        volumes = _volumes(now, share.key, share.node, [share.volume], source)
+        if users := sharing(now, volumes[share.volume]):
+            way = "scale them to 0, or remove the platform and apply it again afterwards"
+            raise PlanRefused(fault(f"{_NODE}.name", share.node, f"a volume without nodes of {listed(users)}: {way}"))
+        networks = sharers(now, self.platform)
+        _require_target(now, share.key, share.node, volumes, self.host, [one.labels for one in networks])
+        paths = {name: volume.path for name, volume in volumes.items()}
+        copy = CopyStep(share.node, share.key, paths, source, now.holdings[source].exchange or "", self.host)
+        builder.wait(copy)
+        builder.wait(replace(copy, final=True))
+        draft = Draft(f"let {self.platform} find its shared volume {self.name} on {self.host}", ADD)
+        draft.change(homes_document(share.key), {"homes": {share.node: self.host}})
+        draft.adopt(self.host, share.node, volumes)
+        builder.add(draft)
+        return {platform_document(self.platform), *(network_document(one.key) for one in networks), *copy.locks}
+
+
+def _volumes(now: Snapshot, key: str, node: str, names: Iterable[str], source: str) -> dict[str, Volume]:
+    """All that the node has on its host, also what its image declares. Raises PlanRefused."""
+    told = now.volumes_of(source)
+    volumes = {
+        name: replace(volume, unfinished=False)
+        for name, volume in sorted((told or {}).items())
+        if volume.node == node and other_owner(now, source, volume, key) is None
+    }
+    if told is None:
+        why = "does not answer"
+    elif not now.holdings[source].exchange:
+        why = "does not listen for other hosts ([agent] listen)"
+    elif any(one.name == node for one in now.left_behind()):
+        why = f"was lost, and {node} has not ended there yet"
+    elif not volumes.keys() & set(names):
+        why = "does not have them any more"
+    else:
+        return volumes
+    raise PlanRefused(fault(f"{_NODE}.name", node, f"its volumes within reach; {source} {why}"))
+
+
+def _require_target(
+    now: Snapshot, key: str, node: str, volumes: Mapping[str, Volume], host: str, labels: Iterable[Mapping[str, str]]
+) -> None:
+    hosts = now.inventory.hosts if now.inventory is not None else {}
+    if host not in hosts:
+        raise PlanRefused(fault(f"{_NODE}.host", host, f"a host of the inventory: {', '.join(hosts)}"))
+    told = now.volumes_of(host)
+    older = [
+        f"{host}/{name}" for name, one in sorted((told or {}).items())
+        if one.node == node and not (name in volumes and one.unfinished and one.network == key)
+    ]  # fmt: skip
+    if told is None:
+        why = "it does not answer"
+    elif older:
+        why = f"it has older ones of that node; if nobody needs them: odysseyctl volume rm {' '.join(older)}"
+    elif not all(map(hosts[host].matches, labels)):
+        why = "its labels do not match"
+    elif not (why := now.closed(host) or ""):
+        return
+    raise PlanRefused(fault(f"{_NODE}.host", host, f"a host that can take the volumes; {why}"))

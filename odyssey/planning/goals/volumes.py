@@ -14,7 +14,7 @@ from odyssey.planning.builder import ALL_PLATFORMS, Builder
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.operations import ERASE, Draft, listed
 from odyssey.planning.steps import PlanRefused
-from odyssey.planning.volumes import At, is_awaited, known_volumes, present_name
+from odyssey.planning.volumes import At, is_awaited, known_volumes, present_name, sharing
 from schemas import Fault
 
 PATH = "$.data[0].System.Volume.name"
@@ -42,6 +42,7 @@ class NoVolumesGoal(Goal):
             for platform in builder.now.platforms.values()
             for network in platform.networks.values()
             if any(node_ordinal(platform.name, network.name, node) is not None for node in nodes)
+            or any(share.node in nodes for share in network.shares.values())
         )
         return {ALL_PLATFORMS, *users}
 
@@ -56,6 +57,8 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
             yield fault(PATH, f"{host}/{name}", f"a volume that no node uses: {node.name} runs there")
         elif snapshot.volumes_of(host) is None and host in hosts:
             yield fault(PATH, f"{host}/{name}", f"the agent of {host} to be connected, because it removes the volume")
+        elif is_awaited(snapshot, host, volume) and host in hosts and (users := sharing(snapshot, volume)):
+            yield fault(PATH, f"{host}/{name}", f"a volume that no node uses: it is shared by {listed(users)}")
         elif is_awaited(snapshot, host, volume) and host in hosts:
             network = snapshot.network(volume.network or "")
             way = "remove its network, or its thresholds," if network is not None and network.wakes else "scale it away"

@@ -67,6 +67,22 @@ async def test_nothing_that_a_node_has_written_is_lost(apply: Apply) -> None:
     assert not (await world.ask("volume.list", {"platform": "vol"}))["volumes"]
 
 
+async def test_two_networks_have_one_volume_which_moves_when_they_have_gone(apply: Apply) -> None:
+    writes, reads = {"/media": {"shared": "media"}}, {"/srv": {"shared": "media", "readOnly": True}}
+    document = platform("vol", db=network(60, volumes=writes), web=network(61, volumes=reads))
+    world = await apply(document)
+    (before,) = await world.nodes("db", "admitted")
+    await world.ctl("exec", NODE, "--", "sh", "-c", "echo both > /media/file")
+    assert "Read-only" in (await world.ctl("exec", "vol-web-1", "--", "touch", "/srv/new", check=False)).err
+    await world.ctl("platform", "rm", "vol", "--yes")
+    await world.ctl("volume", "move", "vol-media-shared-1", "h2" if before["host"] == "h1" else "h1")
+    world = await apply(document)
+    assert (await world.nodes("web", "admitted"))[0]["host"] != before["host"]
+    assert (await world.ctl("exec", "vol-web-1", "--", "cat", "/srv/file")).out == "both\n"
+    await world.ctl("platform", "rm", "vol", "--yes")
+    await world.ctl("volume", "rm", "--unused", "--platform", "vol", "--yes")
+
+
 async def test_a_node_moves_with_what_it_wrote_last_and_comes_back_if_it_cannot(apply: Apply) -> None:
     flushed = f"{STATEFUL['volume']}/flushed"
     last_words = {"END_SECONDS": "0.2", "FLUSHED": flushed}

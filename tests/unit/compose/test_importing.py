@@ -228,20 +228,21 @@ def test_code_that_is_bound_for_development_comes_with_the_image() -> None:
     assert "/src/a" in bare["files"] and bare["volumes"] == {"/src/node_modules": {}}
 
 
-def test_files_have_a_limit_and_a_volume_for_two_is_told() -> None:
+def test_files_have_a_limit_and_a_volume_for_two_is_shared() -> None:
     big = "x" * 200_000
     text = "volumes: ['./a:/a', './b:/b']"
     assert list(service(text, a=big, b=big)["files"]) == ["/a"]
     assert "256 KiB together" in told(text, Kind.IMPOSSIBLE, a=big, b=big)
     shared = "volumes: {d: }\nservices:\n  a: {image: a, volumes: ['d:/d']}\n  b: {image: b, volumes: ['d:/d']}"
-    assert "one volume for a and b" in made(shared).report.of(Kind.IMPOSSIBLE)[0].text
+    assert [one["volumes"] for one in networks(shared).values()] == [{"/d": {"shared": "d"}}] * 2
 
 
 def test_a_bound_folder_is_told_where_it_is_shared_or_loses_what_is_written() -> None:
-    both = "services:\n  a: {image: a, volumes: ['./up:/a']}\n  b: {image: b, volumes: ['./up:/b']}"
-    lines = made(both).report.lines()
+    both = "services:\n  a: {image: a, volumes: ['./up:/a:ro']}\n  b: {image: b, volumes: ['./up:/b/media']}"
+    found = made(both, up__a_jpg="x")
+    lines, reads = found.report.lines(), found.document["networks"]["a"]["volumes"]
     assert sum("up: one volume for a and b" in line for line in lines) == 1
-    assert sum("what another one writes into up" in line for line in lines) == 1
+    assert reads == {"/a": {"shared": "up", "readOnly": True}}
     assert "adds to /pictures is lost" in told("volumes: ['./up:/pictures']", Kind.GUESSED, up__a_jpg="x")
     assert "is lost" not in told("volumes: ['./up:/pictures:ro']", Kind.GUESSED, up__a_jpg="x")
 

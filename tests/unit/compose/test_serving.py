@@ -68,9 +68,9 @@ def test_others_use_more_than_the_port_that_is_published(user: str, server: str,
     assert talk.ports == ports
 
 
-def test_volumes_begin_empty_and_replicas_share_none() -> None:
+def test_volumes_begin_empty_and_replicas_share_those_with_a_name() -> None:
     text = "volumes: {d: }\nservices: {a: {image: a, deploy: {replicas: 2}, volumes: ['d:/d', /own]}, b: {image: b}}"
-    assert told(text, Kind.IMPOSSIBLE) == "d: one volume for all replicas of a; here each has its own"
+    assert networks(text)["a"]["volumes"] == {"/d": {"shared": "d"}, "/own": {}}
     assert any("volumes begin empty (a)" in step for step in made(text).report.steps)
 
 

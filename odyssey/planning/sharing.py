@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Volumes that several nodes of a platform share. They lie on one host, and whoever has one of them runs there.
+
+Each counts as the volume of a node that never runs (`Share.node`), so it is listed, found and kept as any other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from odyssey.model.faults import fault, network_path
+from odyssey.model.naming import homes_document
+from odyssey.model.platform import Network
+from odyssey.model.snapshot import Snapshot
+from odyssey.model.state import NodeState
+from odyssey.planning.operations import Draft
+from odyssey.planning.steps import PlanRefused
+from odyssey.planning.volumes import locate, present_name
+
+
+def sharers(snapshot: Snapshot, platform: str) -> list[Network]:
+    """The networks of a platform that name a shared volume."""
+    found = snapshot.platforms.get(platform) or snapshot.coming.get(platform)
+    return [network for network in found.networks.values() if network.shares] if found is not None else []
+
+
+def shared_home(network: Network, snapshot: Snapshot, *, may_be_new: bool) -> str | None:
+    """The host of a network's shared volumes; None if it has none, or if they may begin anywhere.
+
+    Raises PlanRefused if one is out of reach, unless it `may_be_new`, and if they are on several hosts.
+    """
+    hosts: dict[str, str] = {}
+    for path, share in network.shares.items():
+        home, reason = locate(share.key, share.node, [share.volume], snapshot)
+        if reason is not None and not may_be_new:
+            expected = "the shared volume within reach; --new-volume lets it begin empty"
+            raise PlanRefused(fault(network_path(network.name, "volumes", path), f"{share.volume} {reason}", expected))
+        if reason is None and home is not None:
+            hosts[home] = share.node
+    if len(hosts) > 1:
+        found = ", ".join(f"{node} on {host}" for host, node in sorted(hosts.items()))
+        expected = "shared volumes on one host (odysseyctl volume move)"
+        raise PlanRefused(fault(network_path(network.name, "volumes"), found, expected))
+    return next(iter(hosts), None) or next(_near(network, snapshot), None) if network.shares else None
+
+
+def _near(network: Network, snapshot: Snapshot) -> Iterator[str]:
+    """Where new ones have to begin: with the nodes of those who share, else with their other volumes."""
+    networks = sharers(snapshot, network.platform)
+    keys = {one.key for one in networks}
+    yield from (node.host for node in (*snapshot.nodes.values(), *snapshot.pending.values()) if node.key in keys)
+    homes = snapshot.homes()
+    for key in sorted(keys | {share.key for one in networks for share in one.shares.values()}):
+        hosts = (present_name(snapshot, node, home) for node, home in homes.get(key, {}).items())
+        yield from (host for host in hosts if host in snapshot.present)
+
+
+def note_homes(draft: Draft, snapshot: Snapshot, starting: Iterable[tuple[NodeState, Network]]) -> None:
+    """Let a transaction store where the shared volumes of its new nodes are."""
+    for node, network in starting:
+        for share in network.shares.values():
+            if snapshot.left.get(share.key) != {share.node: node.host}:
+                draft.change(homes_document(share.key), {"homes": {share.node: node.host}})

@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Networks that share a volume run on its host, and none begins with another one without a word."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from odyssey.model.holdings import Volume
+from odyssey.planning.goals import HostGoal, ScaleGoal, plan
+from odyssey.planning.steps import PlanRefused
+from odyssey.services import Wish
+from tests.unit.deciding.cluster import Cluster
+from tests.unit.planning.test_volumes import NEW, seen, told
+from tests.unit.planning.wishes import apply_platform, move_volume, remove_platform, remove_volumes
+from tests.unit.planning.worlds import Json, World, check, network, platform
+
+NODE, MEDIA = "shop-media-shared-1", "shop-media-shared-1-data"
+HAS = {MEDIA: Volume(NODE, "shop/media-shared", "/media")}
+MOVE = move_volume("shop", "media-shared", NODE, "h3")
+
+
+def gallery(**web: Any) -> Json:
+    writes, reads = {"/media": {"shared": "media"}, "/data": {}}, {"/srv": {"shared": "media", "readOnly": True}}
+    return platform({
+        "app": network(1, count=1, volumes=writes),
+        "web": network(2, **{"count": 2, "volumes": reads, **web}),
+        "other": network(3, count=3),
+    })  # fmt: skip
+
+
+def hosts(world: World) -> set[str]:
+    return {node.host for node in world.state.nodes.values() if node.network != "other"}
+
+
+def serving(host: str = "h2") -> World:
+    world = World()
+    world.state = seen(world.state, {host: HAS}, exchange="0.0.0.0:7422")
+    world.wish(apply_platform(gallery()))
+    assert hosts(world) == {host}
+    return world
+
+
+def refused(world: World, wish: Wish) -> str:
+    with pytest.raises(PlanRefused) as caught:
+        plan(world.state, wish.goal(world.state))
+    return caught.value.faults[0].message
+
+
+def test_they_begin_on_the_host_that_suits_all() -> None:
+    world = World()
+    made = world.wish(apply_platform(gallery(placement={"labels": {"zone": "z2"}})))
+    check(world)
+    assert hosts(world) == {"h2"} and told(made)[MEDIA] == "+ new and empty on h2"
+    assert world.state.left == {"shop/media-shared": {NODE: "h2"}}
+    too_large = gallery(count=3, resources={"memoryMiB": 4096})
+    assert "one host for all who share volumes; h1: room for 1 of 3" in refused(World(), apply_platform(too_large))
+
+
+def test_a_start_goes_where_another_one_is_about_to_make_the_volume() -> None:
+    world = serving("h3")
+    app = world.state.nodes["shop-app-1"]
+    for name in ("app", "web"):
+        world.reach(ScaleGoal("shop", name, 0))
+    world.state = replace(seen(world.state, {}), left={}, pending={app.name: app})
+    world.reach(ScaleGoal("shop", "web", 1))
+    assert hosts(world) == {"h3"}
+
+
+def test_a_platform_that_comes_back_waits_for_its_volume() -> None:
+    world = serving()
+    world.wish(remove_platform("shop"))
+    document = platform({"web": gallery()["networks"]["web"]})
+    world.state = replace(world.state, present=world.state.present - {"h2"}, holdings=seen(world.state, {}).holdings)
+    assert f"{MEDIA} on h2, which is not connected" in refused(world, apply_platform(document))
+    made = plan(world.state, apply_platform(document).goal(world.state), NEW)
+    assert told(made)[MEDIA] == "+ new and empty on h1"
+
+
+def test_an_update_ends_each_node_before_its_successor_starts_and_a_drain_leaves_them() -> None:
+    cluster = Cluster(world := serving())
+    world.reach(HostGoal("h2", "draining"))
+    world.reach(HostGoal("h2", "open"))
+    names = {node.name for node in world.state.nodes_of("shop/web")}
+    world.wish(apply_platform(gallery(environment={"NEW": "1"})))
+    for _ in range(60):
+        cluster.go(1)
+        assert {node.name for node in world.state.nodes_of("shop/web")} <= names
+    assert cluster.revisions("web") == {2}
+    world.reach(HostGoal("h2", "draining"))
+    cluster.settle()
+    assert hosts(world) == {"h2"}
+
+
+@pytest.mark.parametrize("wish", [MOVE, remove_volumes((f"h2/{MEDIA}",))])
+def test_it_neither_moves_nor_goes_while_somebody_wants_it(wish: Wish) -> None:
+    world = serving()
+    world.reach(ScaleGoal("shop", "app", 0))
+    assert "shop/web" in refused(world, wish)
+    world.reach(ScaleGoal("shop", "web", 0))
+    world.wish(wish)
+    assert world.state.left == ({"shop/media-shared": {NODE: "h3"}} if wish is MOVE else {})
+
+
+@pytest.mark.parametrize(
+    ("volume", "why"),
+    [
+        ({"readOnly": True}, "nothing, nfs, or shared"),
+        ({"shared": "media", "nfs": {"server": "a", "path": "/a"}}, "nothing, nfs, or shared"),
+        ({"shared": "web"}, "a volume of the network web-shared"),
+    ],
+)
+def test_what_cannot_be_meant_is_refused(volume: Json, why: str) -> None:
+    document = platform({"web-shared": network(1, volumes={"/a": volume})})
+    assert why in refused(World(), apply_platform(document))
