@@ -13,7 +13,7 @@ from tests.simulation.log.world import FAULTS, LogWorld
 from tests.simulation.run import Tally, run_seed, run_seeds, trace
 
 pytestmark = pytest.mark.properties
-BLOCKS, SEEDS = 2, 150  # about 15 s on one core
+BLOCKS, SEEDS = 2, 80  # `make simulate LOG=1` tries more
 FOUND_ONCE = (1099,)
 """Seeds beyond these that have shown a fault (docs/reliability.md)."""
 
