@@ -90,6 +90,7 @@ class SwitchConnection:
         self.stood = asyncio.Event()  # a role was granted
         self._generation = 0  # under which the role was granted
         self._was_master = False
+        self.unfit: str | None = None  # why it is not used, until it grants a role
         self._known: TableSet | None = None
         self._made: Sequence[Change] = ()  # since; most are confirmed before anybody asks what is known
         self.confirmed: TableSet | None = None
@@ -125,7 +126,8 @@ class SwitchConnection:
         """Ask the switch for the role that is ours; who leads no more learns it so.  Only under ``lock``.
 
         A higher generation of a switch that is not ``believed`` makes us SLAVE there, and nowhere else.
-        Returns the reason if we became MASTER or are so no more.  Raises ChannelError.
+        Returns the reason if we became MASTER or are so no more.  Raises ChannelError; a switch whose generation
+        cannot be true is ``unfit`` then.
         """
         role, generation = (ControllerRole.MASTER if tenure.leads() else ControllerRole.SLAVE), tenure.generation
         reason = "appointed" if role is ControllerRole.MASTER else "another controller leads"
@@ -133,9 +135,10 @@ class SwitchConnection:
             await self.channel.take_role(role, generation)
         except StaleGenerationError as stale:
             self._lose_role()
-            if stale.generation > MAX_GENERATION:
-                text = f"its controller has the generation {stale.generation}, which is not one of ours: remove it"
-                raise ChannelError(f"{self.name}: {text}") from stale
+            if stale.generation > (tenure.credible if believed else MAX_GENERATION):
+                text = f"its generation {stale.generation} cannot be of this cluster (at most {tenure.credible})"
+                self.unfit = f"{text}: remove any foreign controller from it, and restart its OpenFlow"
+                raise ChannelError(f"{self.name}: {self.unfit}") from stale
             if believed:
                 await tenure.superseded(stale.generation)
             role, generation = ControllerRole.SLAVE, max(tenure.generation, stale.generation)
@@ -143,7 +146,7 @@ class SwitchConnection:
             await self.channel.take_role(role, generation)
         if (role, generation) != (self.role, self._generation):
             self.known = self.confirmed = None  # another one may have written meanwhile
-        self.role, self._generation = role, generation
+        self.role, self._generation, self.unfit = role, generation, None
         self.stood.set()
         before, self._was_master = self._was_master, role is ControllerRole.MASTER
         return reason if self._was_master != before else None

@@ -70,9 +70,11 @@ class Switches:
         return self._target()
 
     def connection(self, name: str) -> SwitchConnection | None:
-        """Return the connection to a switch, if it is connected with the datapath id that the inventory gives it."""
+        """Return the connection to a switch, if it is fit and has the datapath id that the inventory gives it."""
         connection = self._connections.get(name)
-        return None if connection is None or self._mistaken(connection, self._target()) else connection
+        if connection is None or connection.unfit or self._mistaken(connection, self._target()):
+            return None
+        return connection
 
     def asked(self, name: str) -> SwitchConnection:
         """Return the connection to a switch of the inventory that somebody asks for; raises RpcError."""
@@ -152,7 +154,7 @@ class Switches:
         """Return why a switch of an intent cannot be reached; None if it can."""
         connection = self._connections.get(name)
         if connection is not None and self._mistaken(connection, compilation) is None:
-            return None
+            return connection.unfit and f"switch {name} was refused, because {connection.unfit}"
         there = (self._mistaken(one, compilation) for one in self._connections.values())
         why = next((one.reason for one in there if one is not None and one.switch == name), self.admission.why(name))
         return f"switch {name} is not connected" + (f": it was refused, because {why}" if why else "")
@@ -276,7 +278,8 @@ class Switches:
                 elif connection.inspected:
                     await self._mend(connection)  # what failed when it left the inventory
             except ChannelError as error:
-                _log.warning("switch %s: %s", connection.name, error)
+                if connection.unfit is None:  # else it is told as a refusal, once in a while
+                    _log.warning("switch %s: %s", connection.name, error)
                 pause = RETRY_SECONDS
             await asyncio.sleep(pause)
 
@@ -333,7 +336,16 @@ class Switches:
         """Ask for our role, and tell it if it is another than before.  Only under its lock.  Raises ChannelError."""
         # A device outside the inventory must not depose the leader, nor use up the generations of the cluster.
         ours = (intent or self._target()).tables
-        reason = await connection.take_role(self._tenure, believed=not ours or connection.name in ours)
+        was_unfit = connection.unfit is not None
+        try:
+            reason = await connection.take_role(self._tenure, believed=not ours or connection.name in ours)
+        except ChannelError:
+            if connection.unfit is not None:
+                self.admission.refuse(connection.channel.address, connection.unfit, connection.name)
+            raise
+        if was_unfit:
+            self.admission.admitted(connection.name, bare(_far(connection)))
+            self._arrived.set()
         if reason is not None and connection.role is not None:
             role, generation = connection.role.value, self._tenure.generation
             _log.info("switch %s: %s under generation %d (%s)", connection.name, role, generation, reason)

@@ -16,6 +16,11 @@ from rdmp.files import PRIVATE_FILE, write_together
 
 #: RDMP's integers are below 2^53; so is every generation that can be appointed.
 MAX_GENERATION = 2**53 - 1
+#: A switch is believed up to here, for a new or restored store may be any number of epochs behind it.  The bound is
+#: fixed: one that rose with what is known could be climbed to the end in a few steps.
+BELIEVED_GENERATION = 2**52
+#: Beyond that, it may be so many appointments ahead of what is known here: 2^36 such steps are left.
+APPOINTMENTS_AHEAD = 2**16
 _NEVER_SET = 2**64 - 1  # what a switch tells that never heard a generation
 
 
@@ -48,6 +53,11 @@ class Tenure:
     def generation(self) -> int:
         """The highest generation that is known."""
         return self._now.generation
+
+    @property
+    def credible(self) -> int:
+        """The highest generation that the word of one switch may make known."""
+        return min(max(BELIEVED_GENERATION, self.generation + APPOINTMENTS_AHEAD), MAX_GENERATION)
 
     async def lead(self, generation: int) -> bool:
         """Begin to lead; False if a higher generation is known.  Raises OSError."""

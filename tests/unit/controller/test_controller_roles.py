@@ -11,7 +11,14 @@ import pytest
 
 import schemas
 from controller.switches.channel import ControllerRole
-from controller.switches.tenure import MAX_GENERATION, Appointment, Tenure, TenureError
+from controller.switches.tenure import (
+    APPOINTMENTS_AHEAD,
+    BELIEVED_GENERATION,
+    MAX_GENERATION,
+    Appointment,
+    Tenure,
+    TenureError,
+)
 from rdmp.participant import Refused
 from rdmp.rpc import RpcError
 from tests.unit.controller import samples
@@ -223,3 +230,34 @@ async def test_a_device_outside_the_inventory_deposes_nobody(pair: Pair) -> None
     assert stranger.roles[-1] == (ControllerRole.SLAVE, MAX_GENERATION - 1)
     observed = await pair.one.participant.observe()
     assert (observed["leads"], observed["generation"]) == (True, 1)
+
+
+async def test_a_switch_with_an_incredible_generation_is_alone_unusable(pair: Pair) -> None:
+    rig, switches = pair.one, pair.one.participant.switches
+    pair.devices["sw2"].generation = MAX_GENERATION - 1
+    await switches.stand_all()
+    observed = await rig.participant.observe()
+    assert (observed["leads"], observed["generation"]) == (True, 1)
+    assert [one["connected"] for one in observed["switches"].values()] == [True, False]
+    assert "cannot be of this cluster" in observed["switches"]["sw2"]["refused"]
+    assert len(rig.topics("switch.refused")) == 1
+    with pytest.raises(Refused, match=r"switch sw2 was refused, because its generation .* restart its OpenFlow"):
+        await rig.carry_out({"binding/shop-app-2": None})
+    pair.devices["sw2"].generation = None
+    await switches.stand_all()
+    await rig.carry_out({"binding/shop-app-2": None})
+    assert switches.admission.lately() == {}
+
+
+async def test_without_an_inventory_a_switch_cannot_climb_to_the_last_generation() -> None:
+    rig = Rig()
+    await rig.restore({})
+    device = Held()
+    await rig.connect("sw1", 1, held=device)
+    near = BELIEVED_GENERATION + APPOINTMENTS_AHEAD
+    steps = {BELIEVED_GENERATION + 1: False, BELIEVED_GENERATION: True, near + 1: False, near: True}
+    for told, believed in steps.items():
+        device.generation = told
+        await rig.participant.switches.stand_all()
+        assert (rig.tenure.generation == told) == believed
+    await rig.close()
