@@ -12,6 +12,7 @@ import contextlib
 import logging
 import ssl
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable
 
 from controller.openflow.channel import OpenFlowChannel
@@ -28,6 +29,8 @@ from rdmp.tls import Certificate, Identity, IdentityError, peer_certificate
 _log = logging.getLogger(__name__)
 HANDSHAKE_SECONDS = 5.0
 MAX_CONNECTIONS = 256
+#: Of one name in certificates.  A switch needs one, and room for a newer one while dead ones are not yet found out.
+CONNECTIONS_PER_SWITCH = 4
 
 #: Called with the switch's name once its handshake is done; owns the channel from then on.
 Connected = Callable[[str, OpenFlowChannel], Awaitable[None]]
@@ -50,6 +53,7 @@ class Terminator:
         self._server: asyncio.Server | None = None
         self._open: set[asyncio.Task[None]] = set()
         self._served = 0  # with a handshake behind them: silent strangers take no place away
+        self._named = Counter[str]()  # those of them that were let in, by switch
 
     async def start(self, host: str, port: int) -> int:
         """Listen; returns the port.  Raises OSError."""
@@ -104,6 +108,22 @@ class Terminator:
         if (fault := certificate.fault(time.time()) or self._revocation(certificate)) is not None:
             self._refused(address, fault, identity.name)
             return
+        # Not the oldest goes: a second device with the certificate would throw the switch out.
+        if self._named[identity.name] >= CONNECTIONS_PER_SWITCH:
+            why = f"switch {identity.name} has {CONNECTIONS_PER_SWITCH} connections already"
+            self._refused(address, f"{why}: does another device have its certificate?", identity.name)
+            return
+        self._named[identity.name] += 1
+        try:
+            await self._carry(address, certificate, reader, writer)
+        finally:
+            self._named -= Counter([identity.name])  # which forgets a name at 0
+
+    async def _carry(
+        self, address: str, certificate: Certificate, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        """Carry OpenFlow between a switch that was let in and os-ken, until the connection ends."""
+        identity = certificate.identity
         ours, theirs = socket_pair()
         inner_reader, inner_writer = await asyncio.open_connection(sock=theirs)
         outlet = Outlet(writer, SOCKET_SECONDS)

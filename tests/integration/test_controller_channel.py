@@ -94,8 +94,8 @@ class Gate:
     async def _connected(self, name: str, channel: OpenFlowChannel) -> None:
         await self.channels.put((name, channel))
 
-    async def accept(self, switch: TinySwitch) -> OpenFlowChannel:
-        await switch.connect(self.pki, self.port)
+    async def accept(self, switch: TinySwitch, name: str = "sw1") -> OpenFlowChannel:
+        await switch.connect(self.pki, self.port, name)
         async with asyncio.timeout(PATIENCE):
             return (await self.channels.get())[1]
 
@@ -130,7 +130,7 @@ def quick_echo() -> Iterator[None]:
 
 async def test_a_hundred_switches_are_served_at_once(gate: Gate) -> None:
     switches = [TinySwitch(number) for number in range(1, 101)]
-    channels = [await gate.accept(switch) for switch in switches]
+    channels = [await gate.accept(switch, f"sw{switch.datapath_id}") for switch in switches]
     assert [channel.datapath_id for channel in channels] == list(range(1, 101))
     assert gate.refused == []
     await asyncio.gather(*(switch.leave() for switch in switches))
@@ -236,6 +236,21 @@ async def test_one_connection_too_many_is_refused_with_the_reason(gate: Gate, mo
             await asyncio.sleep(0.01)
     assert gate.refused == ["there are already 1 connections"]
     await asyncio.gather(first.leave(), second.leave())
+
+
+async def test_one_switch_does_not_take_the_connections_of_others(gate: Gate) -> None:
+    own = [TinySwitch(1) for _ in range(terminator.CONNECTIONS_PER_SWITCH)]
+    channels = [await gate.accept(switch) for switch in own]
+    further, other, newer = TinySwitch(1), TinySwitch(2), TinySwitch(1)
+    await further.connect(gate.pki, gate.port)
+    async with asyncio.timeout(PATIENCE):
+        await further.task
+    assert gate.refused == ["switch sw1 has 4 connections already: does another device have its certificate?"]
+    assert all(channel.is_open for channel in channels)
+    channels[0].close("found dead")
+    await gate.accept(other, "sw2")
+    await gate.accept(newer)
+    await asyncio.gather(*(switch.leave() for switch in (*own, other, newer)))
 
 
 async def test_switches_that_come_and_go_leave_nothing_behind(gate: Gate, quick_echo: None) -> None:
