@@ -22,6 +22,7 @@ from controller.entries import texts
 from controller.entries.changes import Change, FlowChange, MeterChange
 from controller.openflow import batched, device, ports, replies, wire
 from controller.openflow.datapath import DEAD, MAIN, PairSocket, RepairedDatapath
+from controller.openflow.errors import SPARE_REFUSALS, StrayErrors, error_text
 from controller.openflow.outlet import Outlet
 from controller.openflow.oxm import Malformed
 from controller.switches.channel import (
@@ -92,6 +93,8 @@ class OpenFlowChannel(Channel):
         self._staged: dict[int, _Bundle] = {}  # by the identity of their changes
         self._requests: dict[int, _Request] = {}
         self._refusals: dict[int, Any] = {}  # errors that answer a message of ours, by xid
+        self._most_refusals = SPARE_REFUSALS
+        self._strays = StrayErrors()
         self._port_listener: Callable[[PortChange], None] = lambda change: None
         self._on_packet: dict[int, Callable[[int, bytes], None]] = {}  # by EtherType
         self._ready: asyncio.Future[None] = self._loop.create_future()
@@ -206,14 +209,18 @@ class OpenFlowChannel(Channel):
     def _refused(self, message: Any) -> None:
         request = self._requests.get(message.xid)
         if request is not None and not request.future.done():
-            request.future.set_exception(self._failure(message, f"{self._label}: {_error_text(message)}"))
-        elif message.xid >= FIRST_XID:
+            request.future.set_exception(self._failure(message, f"{self._label}: {error_text(message)}"))
+        elif message.xid < FIRST_XID:
+            self._strays.tell(self._failure(message, f"{self._label}: {error_text(message)}"))
+        elif len(self._refusals) < self._most_refusals:
+            message.data = message.buf = b""  # up to 64 KiB each, which nobody reads
             self._refusals[message.xid] = message
-        else:
-            _log.warning("%s", self._failure(message, f"{self._label}: {_error_text(message)}"))
+        elif self.is_open:  # to drop one and go on could make a refused change look made
+            self.close(f"it sent over {self._most_refusals} errors, more than it was sent messages: look at its log")
 
     def _new_xids(self, count: int) -> range:
         """Return transaction ids that follow one another."""
+        self._most_refusals = max(self._most_refusals, count + SPARE_REFUSALS)
         if self._next_xid + count > _O.MAX_XID:
             self._next_xid = FIRST_XID
         first = self._next_xid
@@ -302,7 +309,7 @@ class OpenFlowChannel(Channel):
             self._refusals.clear()
             await self._ask([_P.OFPBarrierRequest(self._datapath)], ANSWER_SECONDS, [_serialized(mods)])
             if refused := [self._refusals[xid] for xid in sent if xid in self._refusals]:
-                raise self._failure(refused[0], f"{self._label}: ports cannot be set: {_error_text(refused[0])}")
+                raise self._failure(refused[0], f"{self._label}: ports cannot be set: {error_text(refused[0])}")
         return len(wrong)
 
     def on_packet(self, eth_type: int, listener: Callable[[int, bytes], None]) -> None:
@@ -392,7 +399,7 @@ class OpenFlowChannel(Channel):
         for xid, message in refused.items():
             what = _change_text(changes[sent.index(xid)]) if xid in sent else "the bundle"
             count = f"{len(refused)} of {len(sent)} changes refused"
-            raise self._failure(message, f"{self._label}: {count}; the first: {_error_text(message)}: {what}")
+            raise self._failure(message, f"{self._label}: {count}; the first: {error_text(message)}: {what}")
 
     async def read_flows(self, cookie: int = 0, mask: int = 0) -> FlowReading:
         request = _P.OFPFlowStatsRequest(
@@ -467,10 +474,10 @@ class OpenFlowChannel(Channel):
     def _taken_refusals(self, sent: range) -> dict[int, str]:
         refused, self._refusals = self._refusals, {}
         for message in refused.values():
-            failure = self._failure(message, f"{self._label}: {_error_text(message)}")
+            failure = self._failure(message, f"{self._label}: {error_text(message)}")
             if isinstance(failure, NotMasterError):
                 raise failure
-        return {sent.index(xid): _error_text(message) for xid, message in refused.items() if xid in sent}
+        return {sent.index(xid): error_text(message) for xid, message in refused.items() if xid in sent}
 
     def on_port(self, listener: Callable[[PortChange], None]) -> None:
         self._port_listener = listener
@@ -484,10 +491,3 @@ def _serialized(questions: Sequence[Any]) -> bytes:
 
 def _change_text(change: Change) -> str:
     return f"({change.op}) {texts.change_text(change)}"
-
-
-def _error_text(message: Any) -> str:
-    if message.type == _O.OFPET_EXPERIMENTER:
-        return f"error of experimenter {message.experimenter:#x}, type {message.exp_type}"
-    kind, code = _O.ofp_error_type_to_str(message.type), _O.ofp_error_code_to_str(message.type, message.code)
-    return f"{kind}, {code}"

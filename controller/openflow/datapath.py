@@ -103,6 +103,9 @@ class OpenFlowApp(OFPHandler):
     def start(self) -> None:
         """Do not listen: connections come from the terminator."""
 
+    def error_msg_handler(self, ev: Any) -> None:
+        """Leave errors to the channel: os-ken would log a warning for each short one."""
+
     def send_event_to_observers(self, ev: Any, state: str | None = None) -> None:
         if isinstance(ev, ofp_event.EventOFPStateChange):
             ev.datapath.on_state(ev.state)

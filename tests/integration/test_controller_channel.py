@@ -20,7 +20,8 @@ import pytest
 from os_ken import cfg
 
 from controller.openflow import datapath, terminator
-from controller.openflow.channel import OpenFlowChannel
+from controller.openflow.channel import FIRST_XID, OpenFlowChannel
+from controller.openflow.errors import SPARE_REFUSALS
 from controller.openflow.terminator import Terminator
 from controller.openflow.tls import switch_context
 from controller.switches.channel import ChannelError
@@ -28,7 +29,7 @@ from rdmp.tls import TlsFiles
 from tests.integration.controller_support import Pki
 from tests.waiting import PATIENCE
 
-HELLO, ECHO_REQUEST, ECHO_REPLY, FEATURES_REQUEST, FEATURES_REPLY = 0, 2, 3, 5, 6
+HELLO, ERROR, ECHO_REQUEST, ECHO_REPLY, FEATURES_REQUEST, FEATURES_REPLY = 0, 1, 2, 3, 5, 6
 MULTIPART_REQUEST, MULTIPART_REPLY, BARRIER_REQUEST, BARRIER_REPLY = 18, 19, 20, 21
 
 
@@ -340,6 +341,27 @@ async def test_a_malformed_message_ends_at_most_its_own_connection(gate: Gate) -
     assert (await channel.read_flows()).entries == ()
     await good.leave()
     await bad.leave()
+
+
+async def test_errors_that_answer_nothing_are_logged_once(gate: Gate, caplog: pytest.LogCaptureFixture) -> None:
+    switch = TinySwitch(7)
+    channel = await gate.accept(switch)
+    for _ in range(50):
+        switch.send(ERROR, 7, struct.pack("!HH", 1, 1))
+    await channel.read_flows()  # its answer comes behind them
+    [line] = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
+    assert "OFPET_BAD_REQUEST" in line
+    await switch.leave()
+
+
+async def test_more_refusals_than_messages_end_the_connection(gate: Gate) -> None:
+    switch = TinySwitch(7)
+    channel = await gate.accept(switch)
+    for number in range(SPARE_REFUSALS + 1):
+        switch.send(ERROR, FIRST_XID + number, struct.pack("!HH", 1, 1) + bytes(64))
+    async with asyncio.timeout(PATIENCE):
+        assert "more than it was sent messages" in await channel.closed()
+    await switch.leave()
 
 
 async def test_a_malformed_answer_is_refused_at_once_and_with_its_place(gate: Gate) -> None:

@@ -1,0 +1,42 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""OFPT_ERROR in words, and the limits for those that nobody waits for: a switch can send any number."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from typing import Any
+
+from os_ken.ofproto import ofproto_v1_3
+
+_O = ofproto_v1_3
+_log = logging.getLogger(__name__)
+
+#: Refusals that are kept beyond one for each message of the largest lot that was sent; one more ends the connection.
+SPARE_REFUSALS = 1024
+#: Of the errors of one connection that answer no request, one is logged in so long a time.
+LOGGED_AGAIN_SECONDS = 60.0
+
+
+class StrayErrors:
+    """Logs errors that answer no request once in a while, and counts the others."""
+
+    def __init__(self) -> None:
+        self._logged = -math.inf
+        self._count = 0
+
+    def tell(self, error: Exception) -> None:
+        """Count an error, and log it if it is time."""
+        self._count += 1
+        if (now := time.monotonic()) - self._logged >= LOGGED_AGAIN_SECONDS:
+            self._logged = now
+            text = "%s (error %d of this connection that answers no request; one in %g s is logged)"
+            _log.warning(text, error, self._count, LOGGED_AGAIN_SECONDS)
+
+
+def error_text(message: Any) -> str:
+    if message.type == _O.OFPET_EXPERIMENTER:
+        return f"error of experimenter {message.experimenter:#x}, type {message.exp_type}"
+    kind, code = _O.ofp_error_type_to_str(message.type), _O.ofp_error_code_to_str(message.type, message.code)
+    return f"{kind}, {code}"
