@@ -21,6 +21,8 @@ _PLACE = r"(?:[a-z0-9-]+\.)+[a-z]{2,}|\d{1,3}(?:\.\d{1,3}){3}"
 _OUTSIDE = re.compile(rf"(?:(\w+)://(?:[^\s/@]*@)?|(?<![\w.@/-]))({_PLACE})(?::(\d{{2,5}}))?(?![\w.-])")
 _PLACED = re.compile(r"HOST|SERVER|ADDR|UR[LI]$|ENDPOINT|NODES?$|SEEDS?$", re.IGNORECASE)
 """Variables that say where something is, and not what."""
+_TOOL = re.compile(r"(.*/)?((ba|da|a)?sh|sleep|tail|crond?|.*\.sh)")
+"""Programs with which the image of a database often runs as something else, such as its backup."""
 
 
 def memory(draft: Draft) -> None:
@@ -51,7 +53,8 @@ def checked(draft: Draft, talks: Talks) -> None:
         _called(draft)
     if "health" in draft.document or port is None or not used:
         return
-    if ports.inherited and _runs_another(draft, port):
+    named = any(talk.server == draft.name and not talk.guessed for talk in talks.talks.values())
+    if ports.inherited and _runs_another(draft, port, named=named):
         draft.document["health"] = {"type": "process"}
         text = f"its own command may not listen on port {port} of the image: healthy while it runs. If it does, say"
         draft.guessed("healthcheck", f"{text} expose: [{port}]")
@@ -68,10 +71,15 @@ def _called(draft: Draft) -> None:
         draft.guessed("networks", f"{text}; where an image has that name by default, tell it the new one")
 
 
-def _runs_another(draft: Draft, port: int) -> bool:
-    """Whether a service may run something else than the server of its image, as workers and cron do."""
+def _runs_another(draft: Draft, port: int, *, named: bool) -> bool:
+    """Whether a service may run something else than the server of its image, as workers and cron do.
+
+    A database that is `named` by others is the server, whatever script starts it.
+    """
     words = [*draft.document.get("entrypoint", ()), *draft.document.get("command", ())]
-    return bool(words) and not (words[0].startswith("-") or stores(draft) or str(port) in " ".join(words))
+    if words and stores(draft):
+        return not named and _TOOL.fullmatch(words[0]) is not None
+    return bool(words) and not (words[0].startswith("-") or str(port) in " ".join(words))
 
 
 def renamed(draft: Draft, others: Iterable[Draft]) -> None:

@@ -391,6 +391,8 @@ def test_the_check_of_the_image_counts_where_the_file_relies_on_it(condition: st
         ("build: app, command: 'serve --bind :8000'", 8000),
         ("image: prom/prometheus, command: --log.level=warn", 9090),
         ("image: redis, command: redis-server --save 1 1", 6379),
+        ("image: postgres, command: sh -c 'while pg_dump -h db -p 5432; do sleep 1d; done'", None),
+        ("image: mariadb, entrypoint: /backup.sh", None),
     ],
 )
 def test_another_program_of_an_image_need_not_listen_on_its_port(said: str, port: int | None) -> None:

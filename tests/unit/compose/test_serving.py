@@ -99,3 +99,8 @@ def test_a_port_of_one_address_that_opens_to_all_is_told() -> None:
     text = "services: {a: {image: a, ports: ['10.8.0.1:22:22', '0.0.0.0:80:80', '443:443']}}"
     guessed = told(text, Kind.GUESSED)
     assert "only at 10.8.0.1 is open to all behind edge" in guessed and guessed.count("only at") == 1
+
+
+def test_a_database_that_others_name_is_checked_whatever_starts_it() -> None:
+    text = "services: {a: {image: a, depends_on: [b]}, b: {image: redis, command: sh -c redis-server}}"
+    assert networks(text)["b"]["health"]["port"] == 6379
