@@ -27,6 +27,7 @@ _ORDER = ("image", *schemas.document("platform")["$defs"]["network"]["properties
 _PASSWORD = re.compile(r"PASS$|PASSWORD|PASSWD|SECRET|TOKEN|API_?KEY|_PW$", re.IGNORECASE)
 _IN_URL = re.compile(r"://[^/\s:@]*:[^/\s@]+@")
 _KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----")
+_DOCKER_DNS = re.compile(r"^[^#\n]*(?<![\d.])127\.0\.0\.11(?!\d)", re.MULTILINE)
 _OF_NETWORK = re.compile(r"\$\.networks\.([a-z0-9-]+)\.(\w+)")
 
 
@@ -150,6 +151,9 @@ def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
     keys = dict.fromkeys(where for one in drafts.values() for where, text in one.texts.items() if _KEY.search(text))
     if keys:
         yield f'A private key is in {", ".join(keys)}, for all who may see the document: make it one of "secrets"'
+    if asking := [f"{one.network} ({where})" for one in drafts.values() for where in _asks_docker(one)]:
+        text = f"Docker's resolver 127.0.0.11 is not here, and {', '.join(asking)} would wait for it: names are in "
+        yield text + "/etc/hosts and keep their address, so in nginx write them without a variable or resolve"
     volumes = {draft.network: draft.document.get("volumes", {}).values() for draft in drafts.values()}
     own = [network for network, its in volumes.items() if any("nfs" not in one for one in its)]
     if own:
@@ -158,6 +162,11 @@ def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
     local = [draft.network for draft in drafts.values() if draft.service.get("ports")]
     if local and not any("exposedTo" in draft.document for draft in drafts.values()):
         yield f'No client can connect, since all ports ({", ".join(local)}) are of 127.0.0.1: "exposedTo" opens one'
+
+
+def _asks_docker(draft: Draft) -> list[str]:
+    variables = {f"its variable {name}": value for name, value in draft.service["environment"].items()}
+    return [where for where, text in (variables | draft.texts).items() if _DOCKER_DNS.search(text)]
 
 
 def _to_set(key: str, said: Json) -> str:

@@ -104,3 +104,11 @@ def test_a_port_of_one_address_that_opens_to_all_is_told() -> None:
 def test_a_database_that_others_name_is_checked_whatever_starts_it() -> None:
     text = "services: {a: {image: a, depends_on: [b]}, b: {image: redis, command: sh -c redis-server}}"
     assert networks(text)["b"]["health"]["port"] == 6379
+
+
+@pytest.mark.parametrize(
+    ("line", "warned"), [("resolver 127.0.0.11;", True), ("# resolver 127.0.0.11;", False), ("a 127.0.0.110;", False)]
+)
+def test_the_resolver_of_docker_is_not_there(line: str, warned: bool) -> None:
+    steps = made("services: {a: {image: nginx, volumes: ['./conf:/conf']}}", conf=f"a;\n{line}").report.steps
+    assert any("a (the file conf) would wait" in step for step in steps) is warned
