@@ -257,8 +257,10 @@ class Allocator:
             best = min(fitting, key=lambda room: (site not in (None, site_name(room.host)), room.used()))
             return best.host.name
         expected = "one host for all who share volumes; " + "; ".join(f"{host}: {why}" for host, why in lacks.items())
+        expected += "; lower their resources or numbers, or let them share by nfs"
         keys = ", ".join(one.key for one in networks)
-        raise PlanRefused(fault(network_path(network.name, "volumes"), keys, expected))
+        # At one path, so that it is told once and not for each of them.
+        raise PlanRefused(fault(network_path((*networks, network)[0].name, "volumes"), keys, expected))
 
     def _objection(
         self, room: Room, network: Network, node: str, image: Image, home: str | None, shared: str | None

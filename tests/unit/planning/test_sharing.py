@@ -57,6 +57,9 @@ def test_they_begin_on_the_host_that_suits_all() -> None:
     assert world.state.left == {"shop/media-shared": {NODE: "h2"}}
     too_large = gallery(count=3, resources={"memoryMiB": 4096})
     assert "one host for all who share volumes; h1: room for 1 of 3" in refused(World(), apply_platform(too_large))
+    with pytest.raises(PlanRefused, match="lower their resources") as caught:
+        World().wish(apply_platform(too_large))
+    assert len(caught.value.faults) == 1
 
 
 def test_a_start_goes_where_another_one_is_about_to_make_the_volume() -> None:
