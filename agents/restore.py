@@ -124,7 +124,7 @@ class Restorer:
                 _log.warning("node %s cannot be looked at: %s", name, error.reason)
                 return
             except NodeError as error:
-                self._saw(name, Seen(healthy=False, faults=(error.reason,)))
+                self._saw(name, Seen(healthy=False, faults=(error.reason,), stuck=True))
                 if before.faults != (error.reason,):
                     _log.error("node %s cannot be kept running: %s", name, error.reason)
                     self._publish("node.failed", {"node": name, "host": self._host, "reason": error.reason})
@@ -166,6 +166,9 @@ class Restorer:
             raise
         except NodeError as error:
             probe = Probe(False, error.reason)
+        if not probe.ok and (before := self._table.seen(name)).stuck:
+            self._saw(name, before)  # the cause says more than that nobody answers
+            return "; ".join(before.faults)
         self._saw(name, Seen(healthy=probe.ok, faults=() if probe.ok else (probe.answer,)))
         return None if probe.ok else probe.answer
 

@@ -27,7 +27,7 @@ class Seen:
     """What was found last of a node; `healthy` is None while no check was made.
 
     It is so since the time `since` of the event loop, and `failures` checks in a row were bad, the last of them at
-    `counted`.
+    `counted`. It is `stuck` if it could not be brought back, and `faults` tell why.
     """
 
     healthy: bool | None = None
@@ -35,6 +35,7 @@ class Seen:
     since: float = 0.0
     failures: int = 0
     counted: float = 0.0
+    stuck: bool = False
 
     def after(self, before: Seen, now: float) -> Seen:
         """The same as it follows on what was found before."""

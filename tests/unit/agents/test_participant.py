@@ -322,6 +322,21 @@ async def test_a_node_whose_stop_has_begun_is_not_brought_back_by_the_next_agent
     assert other.state["node/shop-app-3"] is None
 
 
+async def test_a_check_does_not_hide_why_a_node_cannot_be_brought_back(stage: Stage) -> None:
+    await stage.add("t1")
+    restorer = stage.participant.restorer
+    stage.driver.fails["shop-app-3"] = "its volume has gone"
+    stage.driver.unhealthy.add("shop-app-3")
+    for _ in range(2):
+        await restorer.restore()
+        assert await restorer.look("shop-app-3") == "its volume has gone"
+    assert (await stage.participant.observe())["nodes"]["shop-app-3"]["faults"] == ["its volume has gone"]
+    assert [topic for topic, _ in stage.events] == ["node.failed"]
+    stage.driver.fails.clear()
+    await restorer.restore()
+    assert await restorer.look("shop-app-3") not in (None, "its volume has gone")
+
+
 async def test_the_restoring_loop_tells_failures_once_and_recoveries(stage: Stage) -> None:
     await stage.add("t1")
     restorer = stage.participant.restorer
