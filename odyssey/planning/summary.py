@@ -315,7 +315,7 @@ _FIELDS: Mapping[str, Callable[[Network], Any]] = {
 def _value(value: Any) -> str:
     if isinstance(value, dict):
         return "{" + ", ".join(f"{name}: {_value(item)}" for name, item in sorted(value.items())) + "}"
-    return "none" if value is None else str(value)
+    return "none" if value is None else str(list(value) if isinstance(value, tuple) else value)
 
 
 def _intents(snapshot: Snapshot, kind: str, platforms: Iterable[Platform]) -> dict[str, Mapping[str, Any]]:

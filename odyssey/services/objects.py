@@ -444,6 +444,6 @@ def _held(snapshot: Snapshot, standing: Hold | None, seconds: float | str | None
 def _in_scale(network: NetworkDefinition, count: int, asked: int, path: str) -> None:
     scale = network.scale
     if not scale.min <= count <= scale.max:
-        bounds = f"{scale.min} to {scale.max} nodes in {network.key} (scale.min to scale.max)"
+        bounds = f"{scale.min} to {scale.max} nodes in {network.key} (scale.min to scale.max of its document)"
         expected = bounds if asked == count else f"a change that leaves {bounds}; this one leaves {count}"
         raise PlanRefused(fault(path, asked, expected))
