@@ -80,6 +80,8 @@ class Builder:
         """Objects that others work on, and after whose end it has to be planned anew."""
         self.homeless: list[Network] = []
         """Networks of which a node found no host."""
+        self.mounted: set[str] = set()
+        """Keys of the shared volumes that are there after the steps so far, because a node of those has them."""
         self._starting = 0
         self._passed: dict[str, list[Snapshot]] = {}
 

@@ -269,7 +269,7 @@ def _starting(builder: Builder, nodes: Sequence[NodeState], phase: str, copy: Co
         draft.adopt(copy.target, copy.node, copy.volumes)
     keys = {node.key for node in nodes}
     stateful = (key for key in keys if builder.network(key).own_paths)
-    note_homes(draft, builder.now, ((node, builder.definition(node)) for node in nodes))
+    note_homes(builder, draft, ((node, builder.definition(node)) for node in nodes))
     builder.recount(draft, keys, {key: {one.name: one.host for one in nodes if one.key == key} for key in stateful})
     builder.serve(draft, "admit")
     _specify(builder, draft, nodes)
@@ -296,7 +296,7 @@ def _placed(
             continue
         try:
             image = images[network.key] = images.get(network.key) or resolve_image(network, builder.now)
-            shared = shared_home(network, builder.now, may_be_new=builder.options.new_volumes)
+            shared = shared_home(builder, network)
             host, address = allocator.place(network, name, image, homes[name], shared)
         except PlanRefused as refused:
             builder.homeless.append(network)

@@ -13,6 +13,7 @@ from odyssey.model.naming import homes_document
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
+from odyssey.planning.builder import Builder
 from odyssey.planning.operations import Draft
 from odyssey.planning.steps import PlanRefused
 from odyssey.planning.volumes import locate, present_name
@@ -24,15 +25,18 @@ def sharers(snapshot: Snapshot, platform: str) -> list[Network]:
     return [network for network in found.networks.values() if network.shares] if found is not None else []
 
 
-def shared_home(network: Network, snapshot: Snapshot, *, may_be_new: bool) -> str | None:
+def shared_home(builder: Builder, network: Network) -> str | None:
     """The host of a network's shared volumes; None if it has none, or if they may begin anywhere.
 
-    Raises PlanRefused if one is out of reach, unless it `may_be_new`, and if they are on several hosts.
+    Raises PlanRefused if one is out of reach, unless the options let it be new, and if they are on several hosts.
     """
+    snapshot = builder.now
     hosts: dict[str, str] = {}
     for path, share in network.shares.items():
         home, reason = locate(share.key, share.node, [share.volume], snapshot)
-        if reason is not None and not may_be_new:
+        if share.key in builder.mounted:  # its host cannot tell of it yet
+            reason = None
+        if reason is not None and not builder.options.new_volumes:
             expected = "the shared volume within reach; --new-volume lets it begin empty"
             raise PlanRefused(fault(network_path(network.name, "volumes", path), f"{share.volume} {reason}", expected))
         if reason is None and home is not None:
@@ -55,9 +59,10 @@ def _near(network: Network, snapshot: Snapshot) -> Iterator[str]:
         yield from (host for host in hosts if host in snapshot.present)
 
 
-def note_homes(draft: Draft, snapshot: Snapshot, starting: Iterable[tuple[NodeState, Network]]) -> None:
+def note_homes(builder: Builder, draft: Draft, starting: Iterable[tuple[NodeState, Network]]) -> None:
     """Let a transaction store where the shared volumes of its new nodes are."""
     for node, network in starting:
         for share in network.shares.values():
-            if snapshot.left.get(share.key) != {share.node: node.host}:
+            builder.mounted.add(share.key)
+            if builder.now.left.get(share.key) != {share.node: node.host}:
                 draft.change(homes_document(share.key), {"homes": {share.node: node.host}})

@@ -51,7 +51,7 @@ def _passing(
     # It runs beside the nodes with volumes, not in their place.
     network = replace(network, own_paths=(), on_change=None, metrics=None, control=None)
     image = resolve_image(network, builder.now)
-    shared = shared_home(network, builder.now, may_be_new=builder.options.new_volumes)
+    shared = shared_home(builder, network)
     host, address = Allocator(builder.now).place(network, name, image, None, shared)
     builder.fetch([image.fetch(host)])
     node = new_node(network, 0, phase, builder.host(host), address=address, image=image.reference, image_id=image.id)
@@ -61,7 +61,7 @@ def _passing(
     file = neighbours(name, builder.revision, reachable(builder.now, network))
     spec = node_spec(node, network, inventory, file)
     spec.pop("link", None)  # it has to reach what it works on, also where nobody can keep a node dark
-    note_homes(draft, builder.now, [(node, network)])
+    note_homes(builder, draft, [(node, network)])
     draft.node(name)
     draft.passing(node_document(name), node.document())
     draft.hold(f"node/{name}", f"address/{address}")

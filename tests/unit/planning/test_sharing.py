@@ -62,6 +62,22 @@ def test_they_begin_on_the_host_that_suits_all() -> None:
     assert len(caught.value.faults) == 1
 
 
+@pytest.mark.parametrize(
+    "web",
+    [
+        {"tasks": {"collect": {"command": ["true"]}}},
+        {"scale": {"min": 0, "max": 4, "count": 1, "standby": 1}},
+        {"dependsOn": {"app": {"ports": [{"protocol": "tcp", "port": 80}]}}},
+    ],
+)
+def test_a_later_step_of_the_first_plan_finds_what_an_earlier_one_makes(web: Json) -> None:
+    world, document = World(), gallery()
+    document["networks"]["web"].update(web)
+    world.state = seen(world.state, {})
+    assert told(world.wish(apply_platform(document)))[MEDIA] == "+ new and empty on h1"
+    assert hosts(world) == {"h1"}
+
+
 def test_a_start_goes_where_another_one_is_about_to_make_the_volume() -> None:
     world = serving("h3")
     app = world.state.nodes["shop-app-1"]
