@@ -190,7 +190,7 @@ class Leader:
             Checkup(view, questions, hub, alarms), Names(view, self.naming),
         ]  # fmt: skip
         alarms.sources.append(self.naming.alarms)
-        runs = Runs(engine, hub, config.limits.run_time)
+        runs = Runs(engine, view.state, hub, config.limits.run_time)
         self.inside = Inside(view, self.events, hub, self.roles, runs, engine.starting, self.audit.recorder)
         self.process.metrics.append(Figures(view, questions, self.scaling, self.scaler).now)
         self.process.posts["/alerts"] = Alerts(self.scaling, hub, self.halt).post

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from odyssey.model.faults import fault, network_path
 from odyssey.model.naming import homes_document
-from odyssey.model.platform import Network
+from odyssey.model.platform import Network, Share
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.builder import Builder
@@ -57,6 +57,12 @@ def _near(network: Network, snapshot: Snapshot) -> Iterator[str]:
     for key in sorted(keys | {share.key for one in networks for share in one.shares.values()}):
         hosts = (present_name(snapshot, node, home) for node, home in homes.get(key, {}).items())
         yield from (host for host in hosts if host in snapshot.present)
+
+
+def unnoted(snapshot: Snapshot, key: str) -> list[Share]:
+    """The shared volumes of a network whose host is not stored."""
+    network = snapshot.made(key)
+    return [one for one in network.shares.values() if one.key not in snapshot.left] if network is not None else []
 
 
 def note_homes(builder: Builder, draft: Draft, starting: Iterable[tuple[NodeState, Network]]) -> None:

@@ -24,7 +24,7 @@ from odyssey.planning.goals.places import DropGoal, PlaceGoal, RestoreGoal, Vaca
 from odyssey.planning.goals.platform import ApplyGoal, RemovePlatformGoal
 from odyssey.planning.goals.pools import LeaveGoal, MakeMachineGoal, PoolGoal, RemoveMachineGoal
 from odyssey.planning.goals.rollouts import RestartGoal, RevisionGoal, RolloutGoal
-from odyssey.planning.goals.runs import RunGoal
+from odyssey.planning.goals.runs import RanGoal, RunGoal
 from odyssey.planning.goals.secrets import NoSecretGoal, SecretGoal
 from odyssey.planning.goals.volumes import NoVolumesGoal
 
@@ -52,6 +52,7 @@ __all__ = [
     "NoVolumesGoal",
     "PlaceGoal",
     "PoolGoal",
+    "RanGoal",
     "ReleaseGoal",
     "RemoveMachineGoal",
     "RemovePlatformGoal",
