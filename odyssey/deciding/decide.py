@@ -203,9 +203,11 @@ def terms_of(outlook: Outlook, network: Network) -> Terms:
     count, surge, unavailable = state.networks[network.key].count, network.update.surge, network.update.unavailable
     if count + network.scale.standby >= usable(network.subnet, network.reserved):
         surge, unavailable = 0, max(1, unavailable)  # there is no address for one node more
+    # A standby node is of the revision before, and would write into a shared volume beside the new ones.
+    mixes = bool(network.shares) and rollout.wanted != rollout.safe
     return Terms(
         count=count,
-        standby=0 if _coming_back(outlook, network) else network.scale.standby,
+        standby=0 if mixes or _coming_back(outlook, network) else network.scale.standby,
         wanted=rollout.wanted,
         safe=rollout.safe,
         surge=surge,

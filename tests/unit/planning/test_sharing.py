@@ -124,6 +124,18 @@ def test_an_update_ends_each_node_before_its_successor_starts_and_a_drain_leaves
     assert hosts(world) == {"h2"}
 
 
+def test_no_standby_node_of_the_revision_before_runs_beside_a_new_node() -> None:
+    cluster, scale = Cluster(world := serving()), {"min": 0, "max": 4, "count": 1, "standby": 1}
+    for version in "12":
+        document = gallery(environment={"VERSION": version})
+        document["networks"]["web"]["scale"] = scale
+        world.wish(apply_platform(document))
+        for _ in range(30):
+            cluster.go(1)
+            assert version == "1" or len(cluster.revisions("web")) <= 1
+    assert cluster.revisions("web") == {3} and len(world.state.standby("shop/web")) == 1
+
+
 @pytest.mark.parametrize("wish", [MOVE, remove_volumes((f"h2/{MEDIA}",))])
 def test_it_neither_moves_nor_goes_while_somebody_wants_it(wish: Wish) -> None:
     world = serving()
