@@ -86,10 +86,23 @@ def untold(outlook: Outlook, network: Network, leaving: Iterable[NodeState]) -> 
 
 def held_back(outlook: Outlook, network: Network) -> str | None:
     """Why no node may be replaced yet; None if they may. Tasks run first, while what is there goes on serving."""
-    if (why := awaited(outlook, network)) is not None:
+    if (why := awaited(outlook, network) or _misplaced(outlook, network)) is not None:
         return why
     tasks = due_tasks(outlook, network)
     return f"its task {tasks[0].name} has to succeed first" if tasks else None
+
+
+def _misplaced(outlook: Outlook, network: Network) -> str | None:
+    """Why a node with a volume could stop for an update, and not start again: its host lacks the labels."""
+    state, rollout = outlook.state, outlook.state.rollout(network.key)
+    if not network.stateful or not network.labels or not rollout.moving or state.inventory is None:
+        return None
+    for node in state.nodes_of(network.key):
+        host = state.inventory.hosts.get(node.host)
+        if node.revision != rollout.wanted and host is not None and not host.matches(network.labels):
+            way = "change placement.labels, or move the data (odysseyctl volume move)"
+            return f"{node.name} could not start again on {node.host}, where the data is: labels do not match; {way}"
+    return None
 
 
 def due_tasks(outlook: Outlook, network: Network) -> tuple[Task, ...]:

@@ -136,6 +136,16 @@ def test_no_standby_node_of_the_revision_before_runs_beside_a_new_node() -> None
     assert cluster.revisions("web") == {3} and len(world.state.standby("shop/web")) == 1
 
 
+def test_an_update_stops_no_node_whose_host_lacks_the_labels() -> None:
+    cluster = Cluster(world := serving())
+    world.wish(apply_platform(gallery(environment={"NEW": "1"}, placement={"labels": {"zone": "z3"}})))
+    assert "could not start again on h2" in cluster.go(10).waits["shop/web"]
+    assert len(world.state.admitted("shop/web")) == 2
+    world.wish(apply_platform(gallery(environment={"NEW": "1"})))
+    cluster.settle()
+    assert cluster.revisions("web") == {2}
+
+
 @pytest.mark.parametrize("wish", [MOVE, remove_volumes((f"h2/{MEDIA}",))])
 def test_it_neither_moves_nor_goes_while_somebody_wants_it(wish: Wish) -> None:
     world = serving()
