@@ -306,6 +306,9 @@ _FIELDS: Mapping[str, Callable[[Network], Any]] = {
     "drain": lambda network: network.drain_timeout,
     "stopGrace": lambda network: network.stop_grace,
     "volumes": lambda network: sorted((*network.own_paths, *network.shares, *network.nfs)),
+    "shared": lambda network: {
+        path: f"{one.name} read-only" if one.read_only else one.name for path, one in network.shares.items()
+    },
     "secrets": lambda network: sorted(network.secrets),
     "environment": lambda network: dict(network.environment),
     "command": lambda network: network.command,

@@ -159,6 +159,17 @@ def _shares(snapshot: Snapshot, node: NodeState) -> Iterable[Share]:
     return network.shares.values() if network is not None else ()
 
 
+def _updated(before: Snapshot, after: Snapshot) -> Iterator[tuple[str, str]]:
+    """The shared volumes that nodes get by an update that begins, each with the host of those nodes."""
+    for key, rollout in after.rollouts.items():
+        network = after.made(key, rollout.wanted) if rollout.wanted != before.rollout(key).wanted else None
+        if network is None or not network.shares:
+            continue
+        for node in before.nodes_of(key):
+            has = {one.volume for one in _shares(before, node)}
+            yield from ((one.volume, node.host) for one in network.shares.values() if one.volume not in has)
+
+
 def volume_changes(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     """What a plan means to volumes: which are found, new, out of reach from now on, or removed."""
     starting, known, left = _starting(before, after), known_volumes(before), known_volumes(after)
@@ -171,7 +182,7 @@ def volume_changes(before: Snapshot, after: Snapshot) -> Iterator[Change]:
             text = f"{which}{'found' if found else 'new and empty'} on {node.host}"
             yield Change("~" if found else "+", "volume", node.name, text)
     shared = {one.volume: node.host for node in starting.values() for one in _shares(after, node)}
-    for name, host in sorted(shared.items()):
+    for name, host in sorted((dict(_updated(before, after)) | shared).items()):
         found = (host, name) in known
         yield Change("~" if found else "+", "volume", name, f"{'found' if found else 'new and empty'} on {host}")
     leaving = _hosts(before) - _hosts(after)

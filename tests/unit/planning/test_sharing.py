@@ -146,6 +146,12 @@ def test_an_update_stops_no_node_whose_host_lacks_the_labels() -> None:
     assert cluster.revisions("web") == {2}
 
 
+def test_a_plan_tells_that_another_name_is_another_volume() -> None:
+    made = serving().wish(apply_platform(gallery(volumes={"/srv": {"shared": "meida"}})))
+    assert told(made) == {"shop-meida-shared-1-data": "+ new and empty on h2"}
+    assert "shared {/srv: media read-only} -> {/srv: meida}" in [one.detail for one in made.changes]
+
+
 @pytest.mark.parametrize("wish", [MOVE, remove_volumes((f"h2/{MEDIA}",))])
 def test_it_neither_moves_nor_goes_while_somebody_wants_it(wish: Wish) -> None:
     world = serving()
