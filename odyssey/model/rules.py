@@ -218,6 +218,8 @@ def _frozen_faults(old: Network, new: Network, nodes: int) -> Iterator[Fault]:
 
 
 def _volumes(network: Network) -> str:
+    if network.shares and not network.own_paths:
+        return "only shared ones"
     return _own_volumes(network) + (", and shared ones" if network.shares else "")
 
 

@@ -154,7 +154,8 @@ def made(snapshot: Snapshot, node: NodeState) -> dict[str, str]:
     return network.volumes(node.name) if network is not None else {}
 
 
-def _shares(snapshot: Snapshot, node: NodeState) -> Iterable[Share]:
+def shares(snapshot: Snapshot, node: NodeState) -> Iterable[Share]:
+    """The shared volumes of a node, as its revision has them."""
     network = snapshot.definition(node)
     return network.shares.values() if network is not None else ()
 
@@ -166,7 +167,7 @@ def _updated(before: Snapshot, after: Snapshot) -> Iterator[tuple[str, str]]:
         if network is None or not network.shares:
             continue
         for node in before.nodes_of(key):
-            has = {one.volume for one in _shares(before, node)}
+            has = {one.volume for one in shares(before, node)}
             yield from ((one.volume, node.host) for one in network.shares.values() if one.volume not in has)
 
 
@@ -181,7 +182,7 @@ def volume_changes(before: Snapshot, after: Snapshot) -> Iterator[Change]:
             found, which = (node.host, name) in known, f"{path}, " if len(own) > 1 else ""
             text = f"{which}{'found' if found else 'new and empty'} on {node.host}"
             yield Change("~" if found else "+", "volume", node.name, text)
-    shared = {one.volume: node.host for node in starting.values() for one in _shares(after, node)}
+    shared = {one.volume: node.host for node in starting.values() for one in shares(after, node)}
     for name, host in sorted((dict(_updated(before, after)) | shared).items()):
         found = (host, name) in known
         yield Change("~" if found else "+", "volume", name, f"{'found' if found else 'new and empty'} on {host}")

@@ -16,6 +16,7 @@ from odyssey.model.state import NodeState
 from odyssey.planning.operations import listed
 from odyssey.planning.sparing import needed
 from odyssey.planning.steps import WatchStep
+from odyssey.planning.volumes import shares
 from rdmp.texts import plural
 
 
@@ -148,6 +149,8 @@ def _nodes_left(snapshot: Snapshot, subject: str, hosts: Set[str], why: Mapping[
     if not staying:
         return Standing(subject, text, True)
     error = f"{listed(sorted(staying))} still run{'s' if len(staying) == 1 else ''} on {subject}, where the data is"
+    if shared := {one.node for name in staying for one in shares(snapshot, snapshot.nodes[name])}:
+        error += f"; shared volumes move while their networks are scaled to 0, as NODE: {listed(sorted(shared))}"
     return Standing(subject, text, True, error, code="staying")
 
 

@@ -23,7 +23,7 @@ from odyssey.planning.goals.nodes import EnsureNodes, NetworkGoal
 from odyssey.planning.nodes import drain, retire, start, turn
 from odyssey.planning.operations import ADD, Draft, listed
 from odyssey.planning.placement import Allocator
-from odyssey.planning.sharing import sharers
+from odyssey.planning.sharing import shared_home, sharers
 from odyssey.planning.steps import CopyStep, PlanRefused
 from odyssey.planning.volumes import locate, other_owner, present_name, sharing
 
@@ -43,6 +43,9 @@ class HomeGoal(NetworkGoal):
         source = self._home(now, network)
         if source == self.host:
             return ()
+        if self.node in now.nodes and (shared := shared_home(builder, network)) not in (None, self.host):
+            way = "scale all who share to 0, and move the shared volumes too (odysseyctl volume ls)"
+            raise PlanRefused(fault(f"{_NODE}.host", self.host, f"{shared}, where its shared volumes are; {way}"))
         volumes = _volumes(now, network.key, self.node, network.volumes(self.node).values(), source)
         _require_target(now, network.key, self.node, volumes, self.host, [network.labels])
         paths = {name: volume.path for name, volume in volumes.items()}

@@ -152,6 +152,12 @@ def test_a_plan_tells_that_another_name_is_another_volume() -> None:
     assert "shared {/srv: media read-only} -> {/srv: meida}" in [one.detail for one in made.changes]
 
 
+def test_refusals_tell_that_a_shared_volume_is_in_the_way() -> None:
+    world = serving()
+    assert "scale all who share to 0" in refused(world, move_volume("shop", "app", "shop-app-1", "h3"))
+    assert "expected only shared ones" in refused(world, apply_platform(gallery(volumes={})))
+
+
 @pytest.mark.parametrize("wish", [MOVE, remove_volumes((f"h2/{MEDIA}",))])
 def test_it_neither_moves_nor_goes_while_somebody_wants_it(wish: Wish) -> None:
     world = serving()
