@@ -199,6 +199,9 @@ class Images:
             await in_thread(self._require_room, params.get("size", 0), LOADING)
             before = await self._engine.images()
             names = await in_thread(lambda: list(self._engine.load(chunks, self._exchange.limits.silence)))
+            if SANDBOX_IMAGE in names:  # odysseyd would give the name to this image on all hosts
+                await self._take_back("the file", [name for name in names if not _ID.fullmatch(name)], before)
+                raise NodeError(f"the file has {SANDBOX_IMAGE}, which each host makes itself; save only the others")
             return {"images": [await self._arrived(name, before) for name in names]}
 
         try:

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from agents.docker import images as images_module
-from agents.docker.containers import Owner
+from agents.docker.containers import SANDBOX_IMAGE, Owner
 from agents.docker.engine import DockerEngine
 from agents.docker.images import KEPT, Images
 from agents.driver import NodeError
@@ -213,6 +213,14 @@ async def test_a_file_that_cannot_be_loaded_is_told_and_leaves_nothing(stores: t
     with pytest.raises(RpcError, match=r"has \d+ MiB free"):
         await store.ask("image_load", upload="large", part=0, data="", last=True, size=1 << 50)
     assert not store.client.images()
+    repository, tag = SANDBOX_IMAGE.split(":")  # no file may replace this one
+    store.client.import_image_from_data(b"\0" * 1024, repository, tag, changes=["LABEL other=1"])
+    saved = b"".join(store.client.get_image(SANDBOX_IMAGE))
+    store.client.import_image_from_data(b"\0" * 1024, repository, tag)
+    before = store.identity(SANDBOX_IMAGE)
+    with pytest.raises(NodeError, match="each host makes itself"):
+        await _load(store, saved, upload="sandbox")
+    assert store.identity(SANDBOX_IMAGE) == before
 
 
 async def test_a_name_that_means_another_image_by_now_leaves_the_old_one_there(stores: tuple[Store, Store]) -> None:
