@@ -16,7 +16,7 @@ from odyssey.model.state import NodeState
 from odyssey.planning.builder import Builder
 from odyssey.planning.operations import Draft
 from odyssey.planning.steps import PlanRefused
-from odyssey.planning.volumes import locate, present_name
+from odyssey.planning.volumes import locate, present_name, shares
 
 
 def sharers(snapshot: Snapshot, platform: str) -> list[Network]:
@@ -57,6 +57,18 @@ def _near(network: Network, snapshot: Snapshot) -> Iterator[str]:
     for key in sorted(keys | {share.key for one in networks for share in one.shares.values()}):
         hosts = (present_name(snapshot, node, home) for node, home in homes.get(key, {}).items())
         yield from (host for host in hosts if host in snapshot.present)
+
+
+def require_near(snapshot: Snapshot, network: Network) -> None:
+    """Raises PlanRefused if an update would stop a node for a shared volume that it cannot have on its host."""
+    for node in snapshot.nodes_of(network.key):
+        has = {one.key for one in shares(snapshot, node)}
+        for path, share in network.shares.items():
+            home, reason = locate(share.key, share.node, [share.volume], snapshot)
+            if share.key not in has and (reason is not None or home not in (None, node.host)):
+                found = f"{share.volume} {reason or f'on {home}'}"
+                expected = f"it on {node.host}, where {node.name} runs (odysseyctl volume move), or another name"
+                raise PlanRefused(fault(network_path(network.name, "volumes", path), found, expected))
 
 
 def unnoted(snapshot: Snapshot, key: str) -> list[Share]:

@@ -23,6 +23,7 @@ from odyssey.planning.nodes import grow, keep_standby, keys_of, network_tiers, r
 from odyssey.planning.operations import RETIRE, Draft
 from odyssey.planning.reshape import between, store_platform
 from odyssey.planning.revise import replaced
+from odyssey.planning.sharing import require_near
 from odyssey.planning.steps import PlanRefused, WatchStep
 from odyssey.planning.targets import Target, to_count
 from schemas import Fault
@@ -43,8 +44,7 @@ class ApplyGoal(Goal):
 
     def plan(self, builder: Builder) -> Iterable[str]:
         wanted = Platform.parse(self.document)
-        if faults := platform_faults(wanted, builder.now) + change_faults(wanted, builder.now):
-            raise PlanRefused(*faults)
+        _require_possible(builder.now, wanted)
         before = builder.now.platforms.get(wanted.name)
         builder.counts = {
             one.key: self.counts.get(name, present(one, builder.now)) for name, one in wanted.networks.items()
@@ -140,6 +140,13 @@ class RemovePlatformGoal(Goal):
 
     def undone(self, before: Snapshot) -> Goal:
         return _restored(self.platform, before)
+
+
+def _require_possible(now: Snapshot, wanted: Platform) -> None:
+    if faults := platform_faults(wanted, now) + change_faults(wanted, now):
+        raise PlanRefused(*faults)
+    for network in (one for one in wanted.networks.values() if one.shares):
+        require_near(now, network)
 
 
 def _woken(builder: Builder, platform: Platform) -> dict[str, int]:

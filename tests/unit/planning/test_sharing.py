@@ -158,6 +158,13 @@ def test_refusals_tell_that_a_shared_volume_is_in_the_way() -> None:
     assert "expected only shared ones" in refused(world, apply_platform(gallery(volumes={})))
 
 
+def test_an_update_to_a_volume_on_another_host_is_refused() -> None:
+    world, old = serving(), {"shop-old-shared-1-data": Volume("shop-old-shared-1", "shop/old-shared", "/old")}
+    world.state = seen(world.state, {"h2": HAS, "h1": old})
+    document = gallery(volumes={"/srv": {"shared": "media"}, "/old": {"shared": "old"}})
+    assert "on h1, expected it on h2, where shop-web-1 runs" in refused(world, apply_platform(document))
+
+
 @pytest.mark.parametrize("wish", [MOVE, remove_volumes((f"h2/{MEDIA}",))])
 def test_it_neither_moves_nor_goes_while_somebody_wants_it(wish: Wish) -> None:
     world = serving()
