@@ -22,6 +22,7 @@ from controller.openflow.tls import failure
 from controller.switches.channel import ChannelError
 from rdmp.contexts import ServerContext, current
 from rdmp.gate import REVIEW_SECONDS
+from rdmp.ratelimit import RateLimiter
 from rdmp.revocation import Revoked
 from rdmp.rpc import RpcError
 from rdmp.tls import Certificate, Identity, IdentityError, peer_certificate
@@ -31,6 +32,10 @@ HANDSHAKE_SECONDS = 5.0
 MAX_CONNECTIONS = 256
 #: Of one name in certificates.  A switch needs one, and room for a newer one while dead ones are not yet found out.
 CONNECTIONS_PER_SWITCH = 4
+#: Connections of one address that come to no OpenFlow session: as many at once as there may be switches, then so many
+#: a minute.  Further ones are closed before TLS, whose handshakes would keep the controller from its switches.
+FAILURES_PER_MINUTE = 300
+_ADDRESSES = 4096
 
 #: Called with the switch's name once its handshake is done; owns the channel from then on.
 Connected = Callable[[str, OpenFlowChannel], Awaitable[None]]
@@ -54,6 +59,7 @@ class Terminator:
         self._open: set[asyncio.Task[None]] = set()
         self._served = 0  # with a handshake behind them: silent strangers take no place away
         self._named = Counter[str]()  # those of them that were let in, by switch
+        self._failures = RateLimiter(MAX_CONNECTIONS, FAILURES_PER_MINUTE, _ADDRESSES)
 
     async def start(self, host: str, port: int) -> int:
         """Listen; returns the port.  Raises OSError."""
@@ -76,6 +82,10 @@ class Terminator:
         self._open.add(task)
         host, port = (writer.get_extra_info("peername") or ("somebody who has gone", 0))[:2]
         try:
+            if self._failures.wait(host, time.monotonic()):
+                why = f"more than {FAILURES_PER_MINUTE} of its connections fail in a minute"
+                self._refused(f"{host}:{port}", why, None)
+                return
             # Not by the server itself, which tells nobody why a handshake failed.
             await writer.start_tls(current(self._context), ssl_handshake_timeout=HANDSHAKE_SECONDS)
             self._served += 1
@@ -138,6 +148,7 @@ class Terminator:
                 why = f"switch {identity.name} ended the OpenFlow handshake, or was silent: is it set to OpenFlow 1.3?"
                 self._refused(address, why, identity.name)
                 return
+            self._failures.refund(address.rpartition(":")[0])
             channel.certificate = certificate
             relays.append(asyncio.create_task(self._close_if_revoked(channel, certificate)))
             await self._connected(identity.name, channel)

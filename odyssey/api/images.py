@@ -84,7 +84,7 @@ class Images:
             raise RpcError("not_found", f"{where} has image {image}; odysseyctl image ls tells who has which")
         if one["usedBy"] and (host is None or one["hosts"] == [host]):
             networks = ", ".join(one["usedBy"])
-            raise RpcError("refused", f"a revision of {networks} names {image[:19]}, and no other host would have it")
+            raise RpcError("refused", f"{networks} names {image[:19]} or a name of it, and no other host would have it")
         removed = []
         for name in one["hosts"] if host is None else [host]:
             answer = await self._questions.ask(name, "image_remove", {"image": image}, LIST_SECONDS)

@@ -10,7 +10,6 @@ from odyssey.api.method import Answer, Asked, answers
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.orchestrator.halt import Halt
 from odyssey.security.ca import CaError, checked_request_key
-from odyssey.security.ratelimit import RateLimiter
 from odyssey.security.renewal import LOOK_SECONDS, Issuer
 from odyssey.security.revocation import Revocations
 from odyssey.security.trust import Held
@@ -21,6 +20,7 @@ from rdmp.events import NewEvent
 from rdmp.hub import Hub
 from rdmp.moment import rfc3339
 from rdmp.news import News
+from rdmp.ratelimit import RateLimiter
 from rdmp.roles import ROLES
 from rdmp.rpc import RpcError
 from rdmp.tls import DAY, Caller, Certificate, IdentityError, host_of

@@ -12,8 +12,8 @@ import schemas
 from odyssey.api.roles import AccessRole, Permission, Subject, authorise
 from odyssey.model.faults import fault
 from odyssey.model.thresholds import EVENT
-from odyssey.security.ratelimit import RateLimiter
 from odyssey.state.view import StateView
+from rdmp.ratelimit import RateLimiter
 from rdmp.rpc import RpcError
 from schemas import Fault
 

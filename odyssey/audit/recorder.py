@@ -14,10 +14,10 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 
 from odyssey.orchestrator.halt import Halt
-from odyssey.security.ratelimit import rate_key
 from odyssey.state.audit import NAME_BYTES, Result, account, recorded, was_recorded
 from odyssey.state.chain import Account
 from odyssey.state.store import Store, StoreError
+from rdmp.ratelimit import rate_key
 from rdmp.rpc import RpcError
 
 STRANGER = "unknown"

@@ -25,12 +25,12 @@ from pathlib import Path
 from typing import Any
 
 from odyssey.security.ca import CaError, CaUnavailable, CertificateAuthority
-from odyssey.security.ratelimit import RateLimiter, rate_key
 from odyssey.security.renewal import Issuer
 from odyssey.security.tokens import JoinTokens
 from rdmp.contexts import ServerContext, current
 from rdmp.enrolment import SIGN_IN_SECONDS
 from rdmp.frames import Decoder, FrameError, encode
+from rdmp.ratelimit import RateLimiter, rate_key
 from rdmp.rpc import RpcError
 from schemas import Fault
 

@@ -25,9 +25,10 @@ from controller.openflow.errors import SPARE_REFUSALS
 from controller.openflow.terminator import Terminator
 from controller.openflow.tls import switch_context
 from controller.switches.channel import ChannelError
+from rdmp.ratelimit import RateLimiter
 from rdmp.tls import TlsFiles
 from tests.integration.controller_support import Pki
-from tests.waiting import PATIENCE
+from tests.waiting import PATIENCE, until
 
 HELLO, ERROR, ECHO_REQUEST, ECHO_REPLY, FEATURES_REQUEST, FEATURES_REPLY = 0, 1, 2, 3, 5, 6
 MULTIPART_REQUEST, MULTIPART_REPLY, BARRIER_REQUEST, BARRIER_REPLY = 18, 19, 20, 21
@@ -252,6 +253,22 @@ async def test_one_switch_does_not_take_the_connections_of_others(gate: Gate) ->
     await gate.accept(other, "sw2")
     await gate.accept(newer)
     await asyncio.gather(*(switch.leave() for switch in (*own, other, newer)))
+
+
+async def test_an_address_whose_connections_fail_is_turned_away_before_tls(gate: Gate) -> None:
+    gate.terminator._failures = RateLimiter(2, 0.001, 1)
+    switches = [TinySwitch(1) for _ in range(3)]
+    for switch in switches:
+        await gate.accept(switch)
+    for _ in range(3):
+        reader, writer = await asyncio.open_connection("127.0.0.1", gate.port)
+        writer.write(b"no TLS at all")
+        with contextlib.suppress(ConnectionError):
+            await asyncio.wait_for(reader.read(), PATIENCE)
+        writer.close()
+    await until(lambda: len(gate.refused) == 3)
+    assert sum("of its connections fail" in reason for reason in gate.refused) == 1
+    await asyncio.gather(*(switch.leave() for switch in switches))
 
 
 async def test_switches_that_come_and_go_leave_nothing_behind(gate: Gate, quick_echo: None) -> None:

@@ -26,7 +26,6 @@ from odyssey.security.login.card import Card, to_be_signed
 from odyssey.security.login.directory import Away, Denied, blocking
 from odyssey.security.login.radius import Challenge
 from odyssey.security.login.realm import Realms, Vouched
-from odyssey.security.ratelimit import RateLimiter, rate_key
 from odyssey.security.renewal import Issuer
 from odyssey.security.revocation import Revocations
 from odyssey.security.sessions import Session, Sessions
@@ -34,6 +33,7 @@ from odyssey.state.audit import recorded
 from odyssey.state.store import StoreError
 from rdmp import keys
 from rdmp.enrolment import SIGN_IN_SECONDS
+from rdmp.ratelimit import RateLimiter, rate_key
 from rdmp.rpc import RpcError, check_call
 from rdmp.tls import Certificate
 

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from odyssey.security.ratelimit import RateLimiter, rate_key
+from rdmp.ratelimit import RateLimiter, rate_key
 
 
 def test_a_burst_passes_then_the_rate_holds() -> None:
