@@ -45,7 +45,7 @@ def test_no_entry_of_random_fabrics_names_a_port_that_cannot_be_matched() -> Non
 @pytest.mark.parametrize("profile", SINGLE)
 def test_every_way_that_is_left_is_found_and_nothing_goes_in_a_circle(profile: str) -> None:
     shape = Shape((profile,), mixed=0.0, most_switches=4)
-    report = run(range(1, 13), Effort(packets=30, failures=True), shape)
+    report = run(range(1, 13), Effort(packets=30, failures=True), shape, most=6)
     assert not report.mismatches, accounts(report.mismatches)
     assert report.failures > 500 and report.cases > 5, report
 
