@@ -22,14 +22,19 @@ class RateLimiter:
 
     def wait(self, address: str, now: float) -> float:
         """Count one attempt at `now` (s, monotonic): 0 if it is allowed, else the seconds until one will be."""
+        if delay := self.charge(address, now, 1):
+            self.refund(address)
+        return delay
+
+    def charge(self, address: str, now: float, cost: float) -> float:
+        """Count what has been used already, also beyond what was left; returns the seconds until that is made up."""
         key = rate_key(address)
         left, seen = self._buckets.pop(key, (self._burst, now))
-        left = min(self._burst, left + (now - seen) * self._per_second)
-        delay = 0.0 if left >= 1 else (1 - left) / self._per_second
-        self._buckets[key] = (left - 1 if delay == 0 else left, now)
+        left = min(self._burst, left + (now - seen) * self._per_second) - cost
+        self._buckets[key] = (left, now)
         while len(self._buckets) > self._addresses:
             self._buckets.popitem(last=False)
-        return delay
+        return 0.0 if left >= 0 else -left / self._per_second
 
     def refund(self, address: str, attempts: int = 1) -> None:
         """Take back attempts that turned out not to count."""

@@ -27,9 +27,11 @@ from os_ken import cfg
 from os_ken.controller import controller, ofp_event
 from os_ken.controller.handler import DEAD_DISPATCHER, MAIN_DISPATCHER
 from os_ken.controller.ofp_handler import OFPHandler
-from os_ken.ofproto import ofproto_protocol, ofproto_v1_3
+from os_ken.ofproto import ofproto_parser, ofproto_protocol, ofproto_v1_3
 
 from controller.openflow import replies
+from controller.openflow.errors import Seldom
+from controller.openflow.pacing import Pacer
 
 MessageSink = Callable[[Any], None]
 StateSink = Callable[[str], None]
@@ -45,19 +47,23 @@ JOIN_SECONDS = 2.0  # how long the end of a connection waits for its send thread
 class PairSocket(socket.socket):
     """One end of a socket pair; os-ken sets TCP options, which it does not have."""
 
+    pacer: Pacer
+
     def setsockopt(self, *args: Any) -> None:
         if args[0] != socket.IPPROTO_TCP:
             super().setsockopt(*args)
 
     def recv(self, size: int, flags: int = 0, /) -> bytes:
         """Return all that is there: os-ken asks for each header and body, and would wait for the interpreter twice."""
-        return super().recv(max(size, READ_BYTES), flags)
+        return super().recv(max(size, READ_BYTES), flags) if self.pacer.wait() else b""
 
 
-def socket_pair() -> tuple[PairSocket, socket.socket]:
+def socket_pair(pacer: Pacer) -> tuple[PairSocket, socket.socket]:
     """Return two connected sockets: one for a Datapath, one for the terminator."""
     ours, theirs = socket.socketpair()
-    return PairSocket(ours.family, ours.type, ours.proto, fileno=ours.detach()), theirs
+    paced = PairSocket(ours.family, ours.type, ours.proto, fileno=ours.detach())
+    paced.pacer = pacer
+    return paced, theirs
 
 
 class RepairedDatapath(controller.Datapath):
@@ -128,4 +134,5 @@ def configure() -> None:
         cfg.CONF.set_override("maximum_unreplied_echo_requests", ECHO_MISSES)
         ofproto_protocol.set_app_supported_versions(OpenFlowApp.OFP_VERSIONS)
         replies.install()
+        ofproto_parser.LOG.addFilter(Seldom())  # each message that it cannot parse, in full and with a traceback
         os_ken.base.app_manager.register_app(OpenFlowApp())

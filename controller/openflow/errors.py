@@ -19,18 +19,32 @@ SPARE_REFUSALS = 1024
 LOGGED_AGAIN_SECONDS = 60.0
 
 
+class Seldom(logging.Filter):
+    """Lets one record pass in ``LOGGED_AGAIN_SECONDS``."""
+
+    _logged = -math.inf
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        return self.is_due()
+
+    def is_due(self) -> bool:
+        """Tell whether it is time for one; then the wait begins anew."""
+        if due := (now := time.monotonic()) - self._logged >= LOGGED_AGAIN_SECONDS:
+            self._logged = now
+        return due
+
+
 class StrayErrors:
     """Logs errors that answer no request once in a while, and counts the others."""
 
     def __init__(self) -> None:
-        self._logged = -math.inf
+        self._seldom = Seldom()
         self._count = 0
 
     def tell(self, error: Exception) -> None:
         """Count an error, and log it if it is time."""
         self._count += 1
-        if (now := time.monotonic()) - self._logged >= LOGGED_AGAIN_SECONDS:
-            self._logged = now
+        if self._seldom.is_due():
             text = "%s (error %d of this connection that answers no request; one in %g s is logged)"
             _log.warning(text, error, self._count, LOGGED_AGAIN_SECONDS)
 

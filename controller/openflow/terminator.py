@@ -18,6 +18,7 @@ from collections.abc import Awaitable, Callable
 from controller.openflow.channel import OpenFlowChannel
 from controller.openflow.datapath import READ_BYTES, SOCKET_SECONDS, configure, socket_pair
 from controller.openflow.outlet import Outlet
+from controller.openflow.pacing import Allowance, Pacer
 from controller.openflow.tls import failure
 from controller.switches.channel import ChannelError
 from rdmp.contexts import ServerContext, current
@@ -41,6 +42,8 @@ _ADDRESSES = 4096
 Connected = Callable[[str, OpenFlowChannel], Awaitable[None]]
 #: Called with the peer's address, the reason, and the switch's name where it is known, when a connection is refused.
 Turned = Callable[[str, str, str | None], None]
+#: Whether a connection is that of a switch of the inventory: others are paced.
+InUse = Callable[[str, OpenFlowChannel], bool]
 
 
 class Terminator:
@@ -48,13 +51,15 @@ class Terminator:
 
     def __init__(
         self, cluster: str, context: ServerContext, connected: Connected, refused: Turned,
-        revoked: Revoked | None = None,
+        revoked: Revoked | None = None, in_use: InUse = lambda name, channel: True,
     ) -> None:  # fmt: skip
         self._revoked = revoked or Revoked()
         self._cluster = cluster
         self._context = context
         self._connected = connected
         self._refused = refused
+        self._in_use = in_use
+        self._allowance = Allowance()
         self._server: asyncio.Server | None = None
         self._open: set[asyncio.Task[None]] = set()
         self._served = 0  # with a handshake behind them: silent strangers take no place away
@@ -133,13 +138,19 @@ class Terminator:
         self, address: str, certificate: Certificate, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         """Carry OpenFlow between a switch that was let in and os-ken, until the connection ends."""
-        identity = certificate.identity
-        ours, theirs = socket_pair()
+        identity, host = certificate.identity, address.rpartition(":")[0]
+        pacer = Pacer(self._allowance, host)
+        ours, theirs = socket_pair(pacer)
         inner_reader, inner_writer = await asyncio.open_connection(sock=theirs)
         outlet = Outlet(writer, SOCKET_SECONDS)
+        channel: OpenFlowChannel | None = None
+
+        def heard() -> None:  # each time, for the inventory changes
+            pacer.exempt = channel is not None and self._in_use(identity.name, channel)
+
         # No task group: what it raises keeps this frame, and with it the whole connection, until the garbage collector
         # looks, which is rarely.
-        relays = [asyncio.create_task(_relay(reader, inner_writer)), asyncio.create_task(outlet.relay(inner_reader))]
+        relays = [asyncio.create_task(way) for way in (_relay(reader, inner_writer, heard), outlet.relay(inner_reader))]
         try:
             try:
                 channel = await OpenFlowChannel.open(ours, outlet, f"{identity.name} ({address})")
@@ -148,7 +159,7 @@ class Terminator:
                 why = f"switch {identity.name} ended the OpenFlow handshake, or was silent: is it set to OpenFlow 1.3?"
                 self._refused(address, why, identity.name)
                 return
-            self._failures.refund(address.rpartition(":")[0])
+            self._failures.refund(host)
             channel.certificate = certificate
             relays.append(asyncio.create_task(self._close_if_revoked(channel, certificate)))
             await self._connected(identity.name, channel)
@@ -156,6 +167,7 @@ class Terminator:
         except (ChannelError, OSError) as error:
             _log.info("%s (%s): %s", identity.name, address, error)
         finally:
+            pacer.end()
             for relay in relays:
                 relay.cancel()
             await asyncio.wait(relays)
@@ -174,11 +186,12 @@ class Terminator:
         channel.close(reason)
 
 
-async def _relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, heard: Callable[[], None]) -> None:
     """Copy bytes until the end of the stream, then end the other side; a slow side slows the other."""
     try:
         with contextlib.suppress(OSError):  # that of TLS is one too
             while data := await reader.read(READ_BYTES):
+                heard()
                 writer.write(data)
                 await writer.drain()
     finally:

@@ -76,6 +76,11 @@ class Switches:
             return None
         return connection
 
+    def in_use(self, name: str, channel: Channel) -> bool:
+        """Tell whether a channel leads to a switch of the inventory."""
+        connection = self.connection(name)
+        return connection is not None and connection.channel is channel and name in self._target().tables
+
     def asked(self, name: str) -> SwitchConnection:
         """Return the connection to a switch of the inventory that somebody asks for; raises RpcError."""
         if name not in (known := self._target().tables):

@@ -91,7 +91,10 @@ class Gate:
 
     def listen(self, context: ssl.SSLContext) -> None:
         """Take another context, before the start."""
-        self.terminator = Terminator("lab", context, self._connected, lambda _, reason, __: self.refused.append(reason))
+        self.terminator = Terminator(
+            "lab", context, self._connected, lambda _, reason, __: self.refused.append(reason),
+            in_use=lambda name, _: name != "stranger",
+        )  # fmt: skip
 
     async def _connected(self, name: str, channel: OpenFlowChannel) -> None:
         await self.channels.put((name, channel))
@@ -358,6 +361,23 @@ async def test_a_malformed_message_ends_at_most_its_own_connection(gate: Gate) -
     assert (await channel.read_flows()).entries == ()
     await good.leave()
     await bad.leave()
+
+
+async def test_a_stranger_that_floods_is_held_back_and_a_switch_is_not(gate: Gate) -> None:
+    switch, stranger = TinySwitch(7), TinySwitch(8)
+    ours, other = await gate.accept(switch), await gate.accept(stranger, "stranger")
+    gate.terminator._allowance.charge("127.0.0.1", 3600.0)
+    stranger.send(ECHO_REQUEST, 1)  # the read that is under way
+    await until(lambda: ECHO_REPLY in stranger.seen)
+    stranger.send(ECHO_REQUEST, 2)
+    for _ in range(20):
+        await ours.read_flows()
+    assert stranger.seen.count(ECHO_REPLY) == 1
+    other.close("enough")
+    await switch.leave()
+    await stranger.leave()
+    await gate.terminator.stop()
+    await no_threads()
 
 
 async def test_errors_that_answer_nothing_are_logged_once(gate: Gate, caplog: pytest.LogCaptureFixture) -> None:
