@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -55,7 +54,7 @@ async def _serve(config: Config, member: daemon.Member) -> None:
     for_switches = Reloading(member.files, lambda files: switch_context(files, config.switch_tls))
     switches = participant.switches
     refuse = switches.admission.refuse
-    terminator = Terminator(identity.cluster, for_switches, switches.connected, refuse, member.revoked)
+    terminator = Terminator(identity.cluster, for_switches, switches.connected, refuse, member.revoked, switches.in_use)
 
     async def measured() -> Iterable[Metric]:
         return families(await participant.views.snapshot()) if participant.restored.is_set() else ()
@@ -67,7 +66,7 @@ async def _serve(config: Config, member: daemon.Member) -> None:
             port = await terminator.start(*config.openflow_listen)
             _log.info("%s listens for switches on %s:%d", identity, config.openflow_listen[0], port)
             tell_ready(_log, f"{identity} is ready", member.files)
-            await asyncio.Event().wait()  # until it is cancelled
+            await participant.peers.watch()  # until it is cancelled
         finally:
             await terminator.stop()
 

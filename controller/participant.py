@@ -64,7 +64,7 @@ class ControllerParticipant(Participant):
         switches.companions += [self.discovery.serve, waker.serve]
         switches.on_applied = waker.applied
         self._queries = Queries(lambda: self._ledger, self.switches, self.discovery, tenure)
-        self.views = self._queries.views
+        self.views, self.peers = self._queries.views, self._queries.peers
 
     async def prepare(self, tx: Transaction) -> Effect:
         if faults := schemas.validate("controller-operation", tx.operation):
@@ -164,7 +164,8 @@ class ControllerParticipant(Participant):
             case "follow":
                 return await self._follow(params["generation"])
             case "fabric":
-                return {**await self._queries.call(method, params), "allowAbsentSwitches": self._allow_absent}
+                told = {"allowAbsentSwitches": self._allow_absent, "peers": self.peers.known()}
+                return {**await self._queries.call(method, params), **told}
         return await self._queries.call(method, params, progress)
 
     async def _lead(self, generation: int) -> Json:

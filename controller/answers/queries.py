@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from controller.answers.traffic import Traffic
 from controller.answers.views import Views
-from controller.cables.borders import peer_of
+from controller.cables.borders import Peers
 from controller.cables.cabling import FAULTS, Heard, Nic
 from controller.cables.discovery import Discovery
 from controller.cables.hearing import heard
@@ -45,6 +44,7 @@ class Queries:
         self._discovery = discovery
         self._tenure = tenure
         self.views = Views(ledger, switches, discovery)
+        self.peers = Peers(switches, tenure.leads)
         self._probes = Probes(ledger, switches)
         self._views: Mapping[str, Callable[[Json], Awaitable[Json]]] = {
             "path": self.views.path,
@@ -66,7 +66,7 @@ class Queries:
             case "switches":
                 return {"switches": self.switches()}
             case "connections":
-                return {**self._switches.connections(), "peers": await self._peers()}
+                return {**self._switches.connections(), "peers": await self.peers.ask()}
             case "ports":
                 devices = self._switches.connections()["switches"]
                 return {name: [one["port"] for one in device["ports"]] for name, device in devices.items()}
@@ -83,14 +83,6 @@ class Queries:
             case "probe":
                 return await self._probes.run(params, progress)
         return await self._views[method](params)
-
-    async def _peers(self) -> dict[str, str]:
-        """How the peer of each border answers; only the leader may send."""
-        inventory = self._switches.target.intent.inventory
-        if inventory is None or not self._tenure.leads():
-            return {}
-        asked = (peer_of(self._switches, inventory.mac, border) for border in inventory.borders.values())
-        return dict(zip(inventory.borders, await asyncio.gather(*asked), strict=True))
 
     def observe(self) -> dict[str, Any]:
         """Return the observation (``schemas/controller-observation.schema.json``)."""

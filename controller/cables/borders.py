@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import struct
+from collections.abc import Callable, Mapping
 from typing import Literal
 
 from controller.cables.hearing import SMALLEST_FRAME, received, send
@@ -18,9 +19,42 @@ from controller.intent.fabric import Border
 from controller.switches.switches import Switches
 
 BURST = 12
+WATCH_SECONDS = 30.0
 PAUSE = 0.5  # seconds for the answers, and for a switch to count them
 BROADCAST = (1 << 48) - 1
 Peer = Literal["answers", "other MAC", "silent", "unknown"]
+
+
+class Peers:
+    """What the peers of all borders answered last; only the leader may ask them."""
+
+    def __init__(self, switches: Switches, leads: Callable[[], bool]) -> None:
+        self._switches = switches
+        self._leads = leads
+        self._last: Mapping[str, tuple[Border, Peer]] = {}
+        self._asking = asyncio.Lock()  # two would count each other's answers
+
+    async def ask(self) -> dict[str, Peer]:
+        """Ask now; returns the answers by border."""
+        async with self._asking:
+            inventory = self._switches.target.intent.inventory
+            if inventory is not None and self._leads():
+                borders = list(inventory.borders.values())
+                answers = await asyncio.gather(*(peer_of(self._switches, inventory.mac, one) for one in borders))
+                self._last = {one.name: (one, answer) for one, answer in zip(borders, answers, strict=True)}
+            return self.known()
+
+    def known(self) -> dict[str, Peer]:
+        """The last answers by border, but for those that the inventory has changed since."""
+        inventory = self._switches.target.intent.inventory
+        borders = {} if inventory is None or not self._leads() else inventory.borders
+        return {name: answer for name, (border, answer) in self._last.items() if borders.get(name) == border}
+
+    async def watch(self) -> None:
+        """Ask again and again, until cancelled: nothing else tells that a router was replaced."""
+        while True:
+            await asyncio.sleep(WATCH_SECONDS)
+            await self.ask()
 
 
 async def peer_of(switches: Switches, fabric_mac: int, border: Border) -> Peer:

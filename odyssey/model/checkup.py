@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from odyssey.model.alarm import Alarm, Severity
+from odyssey.model.fabric_alarms import other_router
 from odyssey.model.naming import CONTROLLER, is_controller, maintenance_document
 from odyssey.model.places import command
 from odyssey.model.sight import Json, Sight, Silence, Told, part, port_subject, shortened
@@ -53,7 +54,8 @@ def findings_of(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> li
     explained = {end for host in examined.hosts for end in _explained(sight, host)}
     explained |= {key for key, port in sight.ports.items() if _is_dead_link(sight, port)}
     told = [one for one in alarms if not one.subject.startswith(_OF_PLATFORMS) and one.subject not in explained]
-    return [*map(as_finding, told), *found]
+    again = {one.text for one in found if one.check == "router"}
+    return [*(as_finding(one) for one in told if one.text not in again), *found]
 
 
 def as_finding(alarm: Alarm) -> Finding:
@@ -237,7 +239,7 @@ def _of_border(sight: Sight, name: str, answer: str) -> Iterator[Finding]:
     if answer == "answers":
         yield Finding("ok", "router", f"{who} answers at {mac}")
     elif answer == "other MAC":
-        yield Finding("fault", "router", f"{who} has not the MAC address {mac}", "write its own into the inventory")
+        yield replace(as_finding(other_router(name, border)), check="router")
     elif answer == "silent":
         remedy = "look at its cable, its address and its VLAN; one that limits ARP may be well all the same"
         yield Finding("warning", "router", f"{who} does not answer ARP", remedy)

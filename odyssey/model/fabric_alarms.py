@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.naming import CONTROLLER, is_controller, maintenance_document
 from odyssey.model.place_alarms import resting
-from odyssey.model.sight import Json, Sight, Silence, because, port_subject, shortened
+from odyssey.model.sight import Json, Sight, Silence, because, part, port_subject, shortened
 from rdmp.texts import named, plural
 
 CABLE_FAULTS = frozenset({"wrong", "narrow", "unexpected", "dead"})
@@ -114,14 +114,23 @@ def ports(sight: Sight) -> Iterator[Alarm]:
 
 
 def borders(sight: Sight) -> Iterator[Alarm]:
-    """Borders whose ports are all on switches in maintenance. One that rests with its rack or site is no fault."""
+    """Borders with another router, or only on switches in maintenance. To rest with its rack or site is no fault."""
     for name, border in sight.inventory["fabric"].get("borders", {}).items():
+        if part(sight.fabric, "peers").get(name) == "other MAC":
+            yield other_router(name, border)
         on = sorted({port["switch"] for port in border["ports"]})
         own = [one for one in on if not sight.documents.get(maintenance_document(one), {}).get("place")]
         if own and sight.unused.issuperset(on):
             text = f"nothing passes the border {name}: it hangs only on {named(on)}, out of use"
             remedy = f"odysseyctl switch maintenance {own[0]} off, or cable the border to another switch"
             yield Alarm(Severity.CRITICAL, f"border/{name}", text, remedy)
+
+
+def other_router(name: str, border: Json) -> Alarm:
+    """The alarm for a border of the inventory whose router answers, but not at the MAC address that it is sent to."""
+    who, mac = f"{border['peer']['address']}, the router of the border {name},", border["peer"]["mac"]
+    text = f"{who} has not the MAC address {mac}: nothing leaves there"
+    return Alarm(Severity.CRITICAL, f"border/{name}", text, "write its own into the inventory, and apply that")
 
 
 def _without(sight: Sight, attached: Json, *, cut: bool) -> str:

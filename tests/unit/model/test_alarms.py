@@ -294,6 +294,12 @@ def test_a_border_that_hangs_only_on_a_switch_in_maintenance_is_cut() -> None:
     assert found.remedy.startswith("odysseyctl switch maintenance sw1 off")
 
 
+def test_a_router_with_another_mac_address_is_critical_and_one_that_limits_arp_is_nothing() -> None:
+    found = one(sight(fabric={**samples.report(samples.shop()), "peers": {"edge": "other MAC"}}))
+    assert (found.severity, found.subject) == (Severity.CRITICAL, "border/edge")
+    assert alarms_of(sight(fabric={**samples.report(samples.shop()), "peers": {"edge": "silent"}})) == ()
+
+
 def test_drift_and_a_full_table_are_minor() -> None:
     fabric = samples.report()
     fabric["switches"]["sw1"] |= {"drift": 4, "entries": 95, "capacity": 100}
