@@ -12,7 +12,6 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from datetime import UTC, datetime
 from typing import Any
 
 from agents.driver import HostDriver, HostUnreachable, NodeError, NodeEvent
@@ -192,7 +191,7 @@ class Restorer:
 
     async def _ran_out(self, node: str) -> None:
         """The kernel killed a process of a node, which need not end by it; also of one that is still being started."""
-        self._table.befell(node, _mishap(OUT_OF_MEMORY, out_of_memory=True))
+        self._table.befell(node, Mishap.now(OUT_OF_MEMORY, out_of_memory=True))
         now = asyncio.get_running_loop().time()
         if self._table.wanted(node) is not None and now >= self._quiet.get(node, now):
             self._quiet[node] = now + OOM_QUIET
@@ -206,7 +205,7 @@ class Restorer:
             if not event.sandbox:
                 died.add(event.node)
                 reason = how_ended(event.exit_code, out_of_memory=self._just_ran_out(event.node))
-                self._table.befell(event.node, _mishap(reason, ended=True))
+                self._table.befell(event.node, Mishap.now(reason, ended=True))
                 _log.warning("node %s ended with %s", event.node, reason)
                 self._publish("node.died", {**data, "exitCode": event.exit_code, "reason": reason})
         elif not event.sandbox and event.node in died:
@@ -217,8 +216,3 @@ class Restorer:
     def _just_ran_out(self, node: str) -> bool:
         last = self._table.mishap(node)
         return last is not None and last.out_of_memory and asyncio.get_running_loop().time() - last.moment < OOM_NEAR
-
-
-def _mishap(reason: str, *, out_of_memory: bool = False, ended: bool = False) -> Mishap:
-    now = datetime.now(UTC).isoformat(timespec="seconds")
-    return Mishap(reason, now, asyncio.get_running_loop().time(), out_of_memory, ended)

@@ -9,6 +9,7 @@ import weakref
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from typing import Any
 
 from agents.spec import Committed, NodeSpec
@@ -60,6 +61,12 @@ class Mishap:
     moment: float
     out_of_memory: bool = False
     ended: bool = False
+
+    @classmethod
+    def now(cls, reason: str, *, out_of_memory: bool = False, ended: bool = False) -> Mishap:
+        """One that happens at this moment; in the event loop."""
+        when = datetime.now(UTC).isoformat(timespec="seconds")
+        return cls(reason, when, asyncio.get_running_loop().time(), out_of_memory, ended)
 
 
 class NodeTable:

@@ -79,6 +79,10 @@ class Cgroup:
             tree, file, cache = UNIFIED, "memory.current", b"inactive_file "
         return max(0, int(self._read(tree, file)) - _number(self._read(tree, "memory.stat"), cache))
 
+    def refused_forks(self) -> int:
+        """Processes and threads that it could not start for its limit."""
+        return _number(self._read("pids" if "pids" in self._folders else UNIFIED, "pids.events"), b"max ")
+
     def _read(self, tree: str, file: str) -> bytes:
         key = tree + file
         if key not in self._open:

@@ -82,6 +82,7 @@ class Meter:
         self._by_source: dict[MetricSource, Values] = {}
         self._app: Values = {}
         self._quiet: dict[str, float] = {}
+        self._refused_forks = 0
 
     def load(self, names: Collection[str]) -> Values:
         """Sample these metrics; what cannot be read is left out."""
@@ -90,6 +91,13 @@ class Meter:
     def usage(self) -> Values:
         """Sample all metrics; rates are means since the call before."""
         return self._sample([*_KERNEL, *self._app], self._usage)
+
+    def lacked_processes(self) -> bool:
+        """Tell whether it has met its limit of processes since the call before; the kernel tells no engine of that."""
+        before = self._refused_forks
+        with contextlib.suppress(OSError, LookupError):
+            self._refused_forks = self.cgroup.refused_forks()
+        return self._refused_forks > before
 
     def _sample(self, names: Collection[str], rates: Rates) -> Values:
         now, values = time.monotonic(), {}

@@ -11,11 +11,12 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from typing import Any
 
 from agents.driver import HostDriver, NodeError
+from agents.exits import OUT_OF_PROCESSES
 from agents.metrics.meter import STALE_SECONDS, Meter, find
 from agents.metrics.source import MetricSource
 from agents.metrics.values import Reports, Values, document
 from agents.namespace import NamespaceGone
-from agents.table import NodeTable
+from agents.table import Mishap, NodeTable
 from rdmp.rpc import ProgressSender
 
 Json = Mapping[str, Any]
@@ -56,6 +57,8 @@ class Sampler:
                     due = time.monotonic() + USAGE_INTERVAL
                     async for meter in self.meters():
                         meter.usage()
+                        if meter.lacked_processes():
+                            self._table.befell(meter.node.name, Mishap.now(OUT_OF_PROCESSES))
                 await asyncio.sleep(LOOK_PAUSE)
 
     async def _follow(self, name: str) -> None:

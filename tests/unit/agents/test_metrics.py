@@ -145,6 +145,17 @@ def test_cpu_is_of_the_limit_or_of_one_core(tmp_path: Path, resources: Any, perc
     meter.cgroup.close()
 
 
+@pytest.mark.parametrize("tree", ["pids", "unified"])
+def test_the_limit_of_processes_is_told_when_it_was_met_anew(tmp_path: Path, tree: str) -> None:
+    meter, told = Meter(spec(), NodeHandle("n", "shop/app", 0, "", {tree: tmp_path}), tuple), []
+    assert not meter.lacked_processes()  # the kernel does not count it
+    for refused in (0, 3, 3, 4):
+        (tmp_path / "pids.events").write_text(f"max {refused}\n")
+        told.append(meter.lacked_processes())
+    assert told == [False, True, False, True]
+    meter.cgroup.close()
+
+
 def test_samples_are_summed_over_their_labels() -> None:
     text = b'q{a="} 9",b="\\""} 1 1700\n# HELP q 5\n q {a="2"}2e1\r\nq_more 7\nqq 3\nnan NaN\nnan 1\ncut{a="\nx \xff\n'
     assert usable(sums(text, ["q", "qq", "nan", "cut", "x", "absent"])) == {"q": 21, "qq": 3}
