@@ -198,7 +198,9 @@ class Coordinator:
     def _voted(self, peer: str, vote: Vote) -> None:
         if self.phase is not Phase.PREPARING or peer in self._yes:
             return
-        self._tell("vote", participant=peer, reason=vote.reason or vote.vote, detail=vote.detail)
+        # Listeners know a yes by this word, so the text of a participant must not decide it.
+        plain = vote.vote == "yes" or vote.reason in (None, "", "yes")
+        self._tell("vote", participant=peer, reason=vote.vote if plain else vote.reason, detail=vote.detail)
         if vote.vote != "yes":
             self._veto(f"{peer} voted no: {vote.reason or 'no reason given'}")
             return

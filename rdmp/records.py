@@ -116,7 +116,7 @@ class TxProgress:
 
     ``kind``: created, vote, unheard (``participant`` gave no vote, because of ``reason``), decided, waiting (for
     ``participant``, because of ``reason``), done (``participant`` carried out ``stage``), stage (every participant
-    did), aborted (``participant`` did), finished.
+    did), aborted (``participant`` did), finished.  The ``reason`` of a vote is "yes" for a yes, and for nothing else.
     """
 
     tx: str

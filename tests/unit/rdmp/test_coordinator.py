@@ -10,7 +10,19 @@ from typing import Any, TypeVar
 import pytest
 
 from rdmp.coordinator import Coordinator, answer_inquiry
-from rdmp.coordinator_table import TRANSITIONS, Advance, Answer, Create, Decide, Finished, Output, Phase, Send, SetTimer
+from rdmp.coordinator_table import (
+    TRANSITIONS,
+    Advance,
+    Answer,
+    Create,
+    Decide,
+    Finished,
+    Output,
+    Phase,
+    Send,
+    SetTimer,
+    Tell,
+)
 from rdmp.limits import Limits
 from rdmp.messages import Abort, Aborted, Commit, Done, Error, Inquire, Message, Prepare, Vote
 from rdmp.records import State, TxRecord
@@ -81,6 +93,22 @@ def test_the_decision_needs_every_yes_and_is_durable_before_commit_leaves() -> N
     assert not sent(outputs)
     outputs = coordinator.written(replace(coordinator.record, state="committed", revision=2), 102.0)
     assert sent(outputs) == [("a", Commit("t.1", 7, 3, "admit"))]
+
+
+@pytest.mark.parametrize(
+    ("vote", "told"),
+    [
+        (Vote("t.1", "yes"), "yes"),
+        (Vote("t.1", "yes", "no room"), "yes"),
+        (Vote("t.1", "no"), "no"),
+        (Vote("t.1", "no", "no room"), "no room"),
+        (Vote("t.1", "no", "yes"), "no"),
+    ],
+)
+def test_listeners_hear_yes_of_a_yes_alone_whatever_its_text(vote: Vote, told: str) -> None:
+    coordinator, _ = created()
+    news = [one.progress for one in of(Tell, coordinator.received("a", vote, 101.0))]
+    assert [one.reason for one in news if one.kind == "vote"] == [told]
 
 
 def test_stages_go_one_after_the_other_and_notes_wait_for_each_other() -> None:
