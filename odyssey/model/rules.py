@@ -135,7 +135,6 @@ def _clashes(platform: Platform, snapshot: Snapshot) -> Iterator[Fault]:
     assert snapshot.inventory is not None
     others = [other for other in snapshot.platforms.values() if other.name != platform.name]
     elsewhere = [network for other in others for network in other.networks.values()]
-    names = {f"{other.platform}-{other.name}": snapshot.told(other.platform, other.key) for other in elsewhere}
     before = snapshot.platforms.get(platform.name)
     leaving = [item for name, item in before.networks.items() if name not in platform.networks] if before else []
     networks = list(platform.networks.values())
@@ -147,9 +146,24 @@ def _clashes(platform: Platform, snapshot: Snapshot) -> Iterator[Fault]:
         )
         for border in snapshot.inventory.fabric.borders.values():
             yield from border_faults(network, border)
+    yield from _name_clashes(networks, elsewhere, snapshot)
+
+
+def _name_clashes(networks: list[Network], elsewhere: list[Network], snapshot: Snapshot) -> Iterator[Fault]:
+    """Names that another platform has. A shared volume is called like that of a node, so it takes such a name too."""
+    names = {
+        f"{other.platform}-{name}": snapshot.told(other.platform, f"{other.platform}/{name}")
+        for other in elsewhere
+        for name in (other.name, *(share.network for share in other.shares.values()))
+    }
+    for network in networks:
         if (namesake := names.get(f"{network.platform}-{network.name}")) is not None:
             path = network_path(network.name)
             yield fault(path, network.name, f"another name: nodes would be called like those of {namesake}")
+        for place, share in network.shares.items():
+            if (namesake := names.get(f"{network.platform}-{share.network}")) is not None:
+                path = network_path(network.name, "volumes", place, "shared")
+                yield fault(path, share.name, f"another name: the volume would be called like one of {namesake}")
 
 
 def _share_faults(platform: Platform) -> Iterator[Fault]:

@@ -89,8 +89,12 @@ SINGLE: list[tuple[str, Change, str, str]] = [
     ("label", setting("db", placement={"labels": {"zone": "z9"}}), "db.placement.labels", "zone=z1"),
     ("too large", within("db", "resources", cpus=9), "db.resources.cpus", "at most 8"),
     ("memory", within("db", "resources", memoryMiB=9000), "db.resources.memoryMiB", "8192"),
-    ("below a file", setting("db", tmpfs={"/run/secrets/db-password/x": {}}), 'db.tmpfs["/run/secrets/db-password/x"]',
-     "which is a file"),
+    (
+        "below a file",
+        setting("db", tmpfs={"/run/secrets/db-password/x": {}}),
+        'db.tmpfs["/run/secrets/db-password/x"]',
+        "which is a file",
+    ),
     ("neighbours", setting("db", stateful={"volume": "/run/odyssey"}), "db.stateful.volume", "neighbours file"),
     ("a secret over hosts", setting("db", secrets={"a": "/etc/hosts"}), "db.secrets.a", "apart from /etc/hosts"),
     ("a volume over proc", setting("db", stateful={"volume": "/proc"}), "db.stateful.volume", "container engine"),
@@ -183,6 +187,20 @@ def test_node_names_stay_unique_in_the_cluster() -> None:
     assert "nodes would be called like those of a/b-c" in found["$.networks.c"]
     found = faults(platform({"c": network(2)}, "a-b"), replace(state, hidden=frozenset({"a"})))
     assert "nodes would be called like those of another platform" in found["$.networks.c"]
+
+
+def test_shared_volumes_stay_unique_in_the_cluster() -> None:
+    def sharing(number: int, share: str, name: str) -> dict[str, Any]:
+        return platform({"web": network(number, volumes={"/m": {"shared": share}})}, name)
+
+    state, path = with_platforms(sharing(1, "media", "a-b")), '$.networks.web.volumes["/m"].shared'
+    assert "would be called like one of a-b/media-shared" in faults(sharing(2, "b-media", "a"), state)[path]
+    hidden = replace(state, hidden=frozenset({"a-b"}))
+    assert faults(sharing(2, "b-media", "a"), hidden)[path].endswith("like one of another platform")
+    named = platform({"b-media-shared": network(3)}, "a")
+    assert list(faults(named, state)) == ["$.networks.b-media-shared"]
+    assert list(faults(sharing(1, "media", "a-b"), with_platforms(named))) == [path]
+    assert faults(sharing(2, "media", "a"), state) == {}
 
 
 def test_the_nodes_of_tasks_stay_unique_in_the_cluster() -> None:
