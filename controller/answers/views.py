@@ -19,6 +19,7 @@ from controller.cables.cabling import FAULTS
 from controller.cables.discovery import Discovery
 from controller.compile.compiler import Compilation
 from controller.compile.ledger import Ledger
+from controller.entries.flows import COOKIE_OWNER_MASK, LEARNED_LIMIT, Kind, crc_owner, make_cookie
 from controller.intent.fabric import L4Port, SwitchPort
 from controller.switches.channel import ChannelError
 from controller.switches.connection import Look
@@ -35,6 +36,8 @@ MAX_COUNTED_NODES = 10_000
 #: How old the counters of an answer may be: several who ask at once cost the switches one reading.
 COUNTERS_SECONDS = 2.0
 ANY_PORT = 1  # tried where no port is named and none is declared
+CROWDED = 0.9
+"""Of the connections that a switch learns for a service, from which on that is told."""
 
 
 class Views:
@@ -120,7 +123,16 @@ class Views:
         compilation = self._ledger().compilation
         cables = self._discovery.cables()
         wrong = {one.at: one.text for one in cables if one.state in FAULTS and isinstance(one.at, SwitchPort)}
-        return fabric_report(compilation, self._switches.report(), states, wrong, counters)
+        seen = {name: {**one, "crowded": self._crowded(name)} for name, one in self._switches.report().items()}
+        return fabric_report(compilation, seen, states, wrong, counters)
+
+    def _crowded(self, switch: str) -> list[str]:
+        """The networks for whose service address a switch can hardly learn another connection."""
+        connection = self._switches.connection(switch)
+        learned = {} if connection is None else connection.learned
+        full = {cookie & COOKIE_OWNER_MASK for cookie, count in learned.items() if count >= CROWDED * LEARNED_LIMIT}
+        services = self._ledger().compilation.intent.services.values() if full else ()
+        return [one.network for one in services if make_cookie(Kind.LEARNED, crc_owner(one.key), 0) in full]
 
     async def _port_counters(self, names: Iterable[str]) -> dict[str, Mapping[int, PortCounters]]:
         async def read(name: str) -> Mapping[int, PortCounters]:

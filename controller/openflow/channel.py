@@ -12,6 +12,7 @@ import contextlib
 import itertools
 import logging
 import threading
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -407,8 +408,8 @@ class OpenFlowChannel(Channel):
         )
         [parts] = await self._ask([request], READ_SECONDS)
         entries = itertools.chain.from_iterable(part.body.entries for part in parts)
-        foreign, learned = (sum(getattr(part.body, name) for part in parts) for name in ("foreign", "learned"))
-        return FlowReading(tuple(entries), foreign, learned)
+        learned = sum((part.body.learned for part in parts), Counter[int]())
+        return FlowReading(tuple(entries), sum(part.body.foreign for part in parts), learned)
 
     async def read_groups(self) -> GroupReading:
         if self.delivery is not None and not self.delivery.groups:

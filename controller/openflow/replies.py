@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import struct
+from collections import Counter
 from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any
@@ -85,13 +86,13 @@ def _pieces(body: bytes, least: int, what: str) -> Iterator[tuple[int, int]]:
 
 def flows(body: bytes) -> FlowReading:
     """Return what one part of an answer to a request for flow statistics says; raises Malformed."""
-    found, foreign, learned = [], 0, 0
+    found, foreign, learned = [], 0, Counter[int]()
     for start, end in _pieces(body, _FLOW.size + _ALIGNMENT, "flow statistics"):
         _, table, seconds, nanoseconds, priority, idle, hard, flags, cookie, packets, octets = _FLOW.unpack_from(
             body, start
         )
         if is_learned(cookie):
-            learned += 1
+            learned[cookie] += 1
             continue
         # Our compiler sets none of these: an entry that would time out is not what it looks like.
         rest = None if not is_ours(cookie) or idle or hard or flags else _rest(body[start + _FLOW.size : end])

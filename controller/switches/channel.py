@@ -5,8 +5,9 @@ from __future__ import annotations
 
 import enum
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from controller.entries.batches import Delivery
 from controller.entries.changes import Change
@@ -51,11 +52,11 @@ class CountedEntry:
 
 @dataclass(frozen=True, slots=True)
 class FlowReading:
-    """Entries with our tag that a switch holds, how many others, and how many that it learned for connections."""
+    """Entries with our tag that a switch holds, how many others, and by cookie how many it learned for connections."""
 
     entries: tuple[CountedEntry, ...]
     foreign: int
-    learned: int = 0
+    learned: Counter[int] = field(default_factory=Counter)
 
 
 @dataclass(frozen=True, slots=True)

@@ -98,6 +98,8 @@ class SwitchConnection:
         self.filled = False  # it has held an intent, and so forwards also while it is brought to the next
         self.inspected = False  # what it holds was read: it is or was one of the inventory
         self.foreign = 0
+        self.learned: Mapping[int, int] = {}
+        """By cookie, how many entries it had learned at the last look."""
         self.drift = 0
         self.last_verified: datetime | None = None
         self.lock = asyncio.Lock()
@@ -246,6 +248,7 @@ class SwitchConnection:
     async def _look(self) -> Look:
         flows = await self.channel.read_flows()
         self._on_reading(self.name, flows)
+        self.learned = flows.learned
         groups = await self.channel.read_groups()
         meters = await self.channel.read_meters()
         tables = TableSet.of((counted.entry for counted in flows.entries), groups.groups, meters.meters)

@@ -64,6 +64,10 @@ def switches(sight: Sight) -> Iterator[Alarm]:
             full = "nearly full" if entries < capacity else "full"
             text = f"{name} is {full}: {entries} of {capacity} entries are used"
             yield Alarm(Severity.MINOR, subject, text, "odysseyctl fabric capacity tells for whom they are")
+        for key in switch.get("crowded", ()):
+            text = f"{name} has hardly room to learn more connections to {key}; others break when its nodes change"
+            remedy = "if they are a flood of SYNs, filter it at the router; idle ones are forgotten after an hour"
+            yield Alarm(Severity.MINOR, subject, text, remedy)
 
 
 def _away(sight: Sight, name: str) -> Alarm:

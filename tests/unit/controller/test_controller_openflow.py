@@ -138,7 +138,7 @@ def test_prerequisites_come_before_the_fields_that_need_them() -> None:
 def test_every_entry_survives_the_wire(entry: FlowEntry) -> None:
     reading = replies.flows(statistics(entry))
     assert reading.entries == (CountedEntry(entry, 7, 700, 5.5),)
-    assert (reading.foreign, reading.learned) == (0, 0)
+    assert (reading.foreign, reading.learned) == (0, {})
 
 
 @pytest.mark.properties
@@ -186,7 +186,7 @@ def test_what_the_switch_learned_for_connections_is_counted_apart() -> None:
     cookie = make_cookie(Kind.LEARNED, 5, 1)
     learned = statistics(FlowEntry(21, 100, mine.match, (), cookie), timeouts=b"\x01\x2c\0\0")
     reading = replies.flows(learned + statistics(mine) + learned)
-    assert (len(reading.entries), reading.foreign, reading.learned) == (1, 0, 2)
+    assert (len(reading.entries), reading.foreign, reading.learned) == (1, 0, {cookie: 2})
 
 
 def test_entries_and_groups_of_somebody_else_are_only_counted() -> None:
@@ -257,7 +257,7 @@ def test_altered_octets_are_read_or_refused_and_nothing_else(entry: FlowEntry, d
         reading = replies.flows(bytes(octets))
     except Malformed:
         return
-    assert len(reading.entries) + reading.foreign + reading.learned >= 1
+    assert len(reading.entries) + reading.foreign + reading.learned.total() >= 1
     for counted in reading.entries:
         assert replies.flows(statistics(counted.entry)).entries[0].entry == counted.entry
 

@@ -365,3 +365,14 @@ async def test_hosts_are_not_sent_away_from_a_switch_that_is_only_being_changed(
     async with connection.lock:
         await connection.apply(difference(await connection.ensure_known(), world.ledger.compilation.tables["sw2"]))
         assert connection.confirmed is None and world.switches.is_filled("sw1")
+
+
+async def test_a_service_is_crowded_when_one_table_is_nearly_full_of_its_connections(world: World) -> None:
+    connection, key = world.switches.connection("sw1"), "service/shop/app"
+    assert connection is not None
+    documents = {**samples.shop(), key: samples.service("shop/app", samples.SERVICE)}
+    world.ledger = Ledger(samples.stamped(documents), {}, 2)
+    first, second = (make_cookie(Kind.LEARNED, crc_owner(key), table) for table in (21, 24))
+    for learned, crowded in (({first: 50_000, second: 50_000}, []), ({first: 60_000}, ["shop/app"])):
+        connection.learned = learned
+        assert (await world.queries.call("fabric", {}))["switches"]["sw1"]["crowded"] == crowded

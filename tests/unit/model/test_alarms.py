@@ -300,6 +300,14 @@ def test_a_router_with_another_mac_address_is_critical_and_one_that_limits_arp_i
     assert alarms_of(sight(fabric={**samples.report(samples.shop()), "peers": {"edge": "silent"}})) == ()
 
 
+def test_a_service_for_which_a_switch_can_learn_no_more_is_minor() -> None:
+    report = samples.report(samples.shop())
+    report["switches"]["sw1"]["crowded"] = ["shop/lb"]
+    found = one(sight(fabric=report))
+    assert (found.severity, found.subject) == (Severity.MINOR, "switch/sw1")
+    assert "connections to shop/lb" in found.text
+
+
 def test_drift_and_a_full_table_are_minor() -> None:
     fabric = samples.report()
     fabric["switches"]["sw1"] |= {"drift": 4, "entries": 95, "capacity": 100}
