@@ -37,7 +37,7 @@ NAME_WAIT = 10.0  # seconds that a node waits until an aborted transaction has l
 NAME_POLL = 0.1
 PREFER_KEY = "agent/prefer"  # state document: the NICs that nodes leave alone
 ABORTED_PREFIX = "aborted/"  # state documents: the operations of those transactions
-VOLUME_PREFIX = "volume/"  # state documents: when a committed node that has gone used the volume last
+VOLUME_PREFIX = "volume/"  # state documents: when a committed node that has gone used it last, or it moved here
 LOG_LINES = 20  # of a node that does not start, in the refusal
 ABORTED_KEPT = 64  # aborted transactions whose late traces are looked for
 
@@ -255,13 +255,13 @@ class AgentParticipant(Participant):
         operation = Operation.parse(tx.operation)
         match stage:
             case "admit":
-                effect = await self._admit(operation, tx.id)
+                effect = await self._admit(operation, tx)
             case "neighbours":
                 effect = await self._neighbours(operation)
             case "prefer":
                 effect = await self._prefer(operation)
             case "stop":
-                effect = await self._stop(operation, tx.id)
+                effect = await self._stop(operation, tx)
             case "erase":
                 effect = _effect([await self._erase(name) for name in operation.erase])
             case _:
@@ -269,14 +269,19 @@ class AgentParticipant(Participant):
         self._table.revision = max(self._table.revision, tx.seq)
         return replace(effect, state={**effect.state, REVISION_KEY: {"seq": self._table.revision}})
 
-    async def _admit(self, operation: Operation, tx: str) -> Effect:
+    async def _admit(self, operation: Operation, tx: Transaction) -> Effect:
         for volume in operation.adopt:
             await self._driver.adopt(volume)
         specs = {spec.node: spec for spec in operation.start}
         done = await asyncio.gather(
-            *(self._admit_node(name, specs.get(name), operation, tx) for name in sorted(operation.admit))
+            *(self._admit_node(name, specs.get(name), operation, tx.id) for name in sorted(operation.admit))
         )
-        return _effect(done)
+        return _effect([*done, _Done(self._note_use(operation.adopt, tx.seq))])
+
+    def _note_use(self, volumes: Sequence[str], seq: int) -> dict[str, Json | None]:
+        """By this a restored store tells a volume from its old copy on another host."""
+        self._used |= dict.fromkeys(volumes, datetime.now(UTC).isoformat(timespec="seconds"))
+        return {VOLUME_PREFIX + volume: {"used": self._used[volume], "seq": seq} for volume in volumes}
 
     async def _admit_node(self, name: str, spec: NodeSpec | None, operation: Operation, tx: str) -> _Done:
         async with self._table.locked(name):
@@ -343,23 +348,22 @@ class AgentParticipant(Participant):
             self._table.commit(node)
         return _Done({NODE_PREFIX + name: node.to_document()}, degraded)
 
-    async def _stop(self, operation: Operation, tx: str) -> Effect:
+    async def _stop(self, operation: Operation, tx: Transaction) -> Effect:
         tasks = {spec.node: spec for spec in operation.start if spec.node in operation.stop}
         for spec in tasks.values():  # it has ended, and only its log is kept
-            await self._discard(spec, tx)
+            await self._discard(spec, tx.id)
         standing = [name for name in operation.stop if name not in tasks]
         self._table.stopping(standing)
-        return _effect(await asyncio.gather(*(self._stop_node(name) for name in standing)))
+        return _effect(await asyncio.gather(*(self._stop_node(name, tx.seq) for name in standing)))
 
-    async def _stop_node(self, name: str) -> _Done:
+    async def _stop_node(self, name: str, seq: int) -> _Done:
         async with self._table.locked(name):
             node = self._table.committed(name)
             silent = await self._topologies.leave(node.spec) if node is not None and _is_expected(node) else None
             stopped = await self._driver.stop(name, node.spec.stop_grace if node is not None else None)
             self._table.forget(name)
         kept = [*stopped.volumes, *(one.name for one in (node.spec.volumes if node is not None else ()) if one.shared)]
-        self._used |= dict.fromkeys(kept, datetime.now(UTC).isoformat(timespec="seconds"))
-        used = {VOLUME_PREFIX + volume: {"used": self._used[volume]} for volume in kept}
+        used = self._note_use(kept, seq)
         told = [silent] if silent is not None else []
         if stopped.killed is not None:
             told.append(

@@ -41,11 +41,13 @@ def stray(host: str, spec: Json) -> Fenced:
 
 
 def settled(
-    store: Snapshot, intent: Documents | None, agents: Mapping[str, Member], *, adopt: bool, cluster: str, now: str
-) -> tuple[Snapshot, Sequence[str]]:
+    store: Snapshot, intent: Documents | None, agents: Mapping[str, Member], *, adopt: bool, cluster: str, now: str,
+    seq: int | None,
+) -> tuple[Snapshot, Sequence[str]]:  # fmt: skip
     """The new state, and what people should know of it. Raises Unsettled.
 
     `intent` is what the controller holds, None if none can tell. With `adopt` what the members have is wanted.
+    `seq` is that of the newest transaction of the store, None if it has none.
     """
     if store.inventory is None and not adopt:
         raise Unsettled("the store is empty, so every node would be stopped; import a backup, or take the members")
@@ -61,7 +63,7 @@ def settled(
     work.nodes()
     for key in work.state.networks:
         work.count(key)
-    work.homes()
+    work.homes(seq)
     work.finish()
     return work.state, work.notes
 
@@ -318,16 +320,17 @@ class _Settling:
         if (state := balanced(self.state, state)) != self.state.networks[key]:
             self._set({naming.network_document(key): state.document()})
 
-    def homes(self) -> None:
+    def homes(self, seq: int | None) -> None:
         """A node's data is where it runs, else where it ran last: a volume may have moved, and its old copy stayed."""
         used = sorted(
-            (one["used"], name.rpartition("-")[0], host)
+            (one["used"], one.get("seq", 0), name.rpartition("-")[0], host)
             for host, agent in self._agents.items() for name, one in below(agent.documents, "volume/").items()
         )  # fmt: skip
-        last = {node: host for _, node, host in used}
-        ran = {(node, host) for _, node, host in used}
+        last = {node: host for _, _, node, host in used}
+        ran = {(node, host) for _, _, node, host in used}
+        since = {node for _, at, node, _ in used if seq is not None and at > seq}  # the old copy may be gone by now
         for key, old in self.state.homes().items():
-            homes = {node: last[node] if (node, host) in ran else host for node, host in old.items()}
+            homes = {node: last[node] if node in since or (node, host) in ran else host for node, host in old.items()}
             if (network := self.state.network(key)) is not None and network.own_paths:
                 homes |= {node.name: node.host for node in self.state.nodes_of(key)}
             # The old host may have lost its journal, and the other one have a copy from before a move.

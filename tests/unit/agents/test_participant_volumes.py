@@ -25,6 +25,14 @@ async def test_an_abort_spares_volumes_in_which_a_committed_node_ran() -> None:
     assert stage.driver.spared == [{"shop-app-3-data"}]
 
 
+async def test_the_journal_tells_of_a_volume_that_moved_here_without_a_node() -> None:
+    stage = Stage(FakeDriver())
+    stage.driver.standing_volumes["a"] = VolumeFacts("shop-db-1", unfinished=True)
+    await stage.commit(stage.tx("t1", operation(admit={"nodes": [], "volumes": ["a"]})), "admit")
+    noted = stage.state["volume/a"]
+    assert noted is not None and noted["used"] and noted["seq"] == stage.seq
+
+
 async def test_only_a_command_erases_volumes_and_none_that_is_in_use() -> None:
     stage = Stage(FakeDriver())
     volumes = stage.driver.standing_volumes

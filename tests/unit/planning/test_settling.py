@@ -189,6 +189,18 @@ def test_data_is_looked_for_where_its_node_ran_last(adopt: bool) -> None:
     assert settled(old, members(world) | used, adopt=adopt)[0].homes()["shop/db"] == {"shop-db-1": second}
 
 
+@pytest.mark.parametrize(("seq", "moved"), [(8, False), (10, True)])
+def test_a_volume_that_moved_since_the_backup_is_found_although_its_old_copy_is_gone(seq: int, moved: bool) -> None:
+    world = running()
+    first = world.state.nodes["shop-db-1"].host
+    world.wish(wishes.remove_platform("shop"))
+    second = min({"h1", "h2"} - {first})
+    heard = members(world) | {second: Member({"volume/shop-db-1-data": {"used": "2026", "seq": seq}})}
+    records = [TxRecord("t", 9, 1, 2, "committed", {}, (), finished=True)]
+    found = settle(world.state.documents(), records, heard, adopt=True, cluster="lab", now="")
+    assert world.state.folded(found.changes).homes()["shop/db"] == {"shop-db-1": second if moved else first}
+
+
 def test_the_newest_secret_of_most_hosts_counts() -> None:
     world = running()
     heard = members(world)
