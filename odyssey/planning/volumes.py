@@ -63,13 +63,17 @@ def is_awaited(snapshot: Snapshot, host: str, volume: Volume) -> bool:
     return awaited and not is_old(snapshot, host, volume)
 
 
-def sharing(snapshot: Snapshot, volume: Volume) -> list[str]:
-    """The networks that share a volume, as far as they have nodes or want some."""
+def sharing(snapshot: Snapshot, volume: Volume, *, held: bool = True) -> list[str]:
+    """The networks that share a volume, as far as they have nodes, want some, or can wake.
+
+    Without `held` those are left out that only a hold keeps asleep.
+    """
     nodes = (*snapshot.nodes.values(), *snapshot.pending.values())
     platform = (volume.network or "").partition("/")[0]
     used = [snapshot.made(*one) for one in {(node.key, node.revision) for node in nodes if node.platform == platform}]
     for key, state in snapshot.networks.items():
-        if key.startswith(f"{platform}/") and (network := snapshot.network(key)) and (state.count or network.wakes):
+        network = snapshot.network(key) if key.startswith(f"{platform}/") else None
+        if network is not None and (state.count or (network.wakes and (held or snapshot.hold(key) is None))):
             used.append(network)
     return sorted({one.key for one in used if one and any(it.key == volume.network for it in one.shares.values())})
 

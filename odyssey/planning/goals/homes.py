@@ -55,8 +55,7 @@ class HomeGoal(NetworkGoal):
         node = now.nodes.get(self.node)
         phase = self._stop(builder, network)
         builder.wait(replace(copy, final=True))
-        there = replace(now.holdings[self.host], volumes={**(now.volumes_of(self.host) or {}), **volumes})
-        builder.now = replace(builder.now, holdings={**now.holdings, self.host: there})
+        _arrive(builder, self.host, volumes)
         if phase is None:
             draft = Draft(f"let {self.node} find its volumes on {self.host}", ADD)
             builder.recount(draft, [network.key], {network.key: {self.node: self.host}})
@@ -123,8 +122,8 @@ class SharedHomeGoal(Goal):
         if source == self.host:
             return ()
         volumes = _volumes(now, share.key, share.node, [share.volume], source)
-        if users := sharing(now, volumes[share.volume]):
-            way = "scale them to 0, or remove the platform and apply it again afterwards"
+        if users := sharing(now, volumes[share.volume], held=False):
+            way = "odysseyctl network scale NETWORK 0 for each, and let any odysseyctl run there end"
             raise PlanRefused(fault(f"{_NODE}.name", share.node, f"a volume without nodes of {listed(users)}: {way}"))
         networks = sharers(now, self.platform)
         _require_target(now, share.key, share.node, volumes, self.host, [one.labels for one in networks])
@@ -132,11 +131,19 @@ class SharedHomeGoal(Goal):
         copy = CopyStep(share.node, share.key, paths, source, now.holdings[source].exchange or "", self.host)
         builder.wait(copy)
         builder.wait(replace(copy, final=True))
+        _arrive(builder, self.host, volumes)
         draft = Draft(f"let {self.platform} find its shared volume {self.name} on {self.host}", ADD)
         draft.change(homes_document(share.key), {"homes": {share.node: self.host}})
         draft.adopt(self.host, share.node, volumes)
         builder.add(draft)
         return {platform_document(self.platform), *(network_document(one.key) for one in networks), *copy.locks}
+
+
+def _arrive(builder: Builder, host: str, volumes: Mapping[str, Volume]) -> None:
+    """Let later steps, and the changes that the plan tells, know of the copies."""
+    now = builder.now
+    there = replace(now.holdings[host], volumes={**(now.volumes_of(host) or {}), **volumes})
+    builder.now = replace(now, holdings={**now.holdings, host: there})
 
 
 def _volumes(now: Snapshot, key: str, node: str, names: Iterable[str], source: str) -> dict[str, Volume]:

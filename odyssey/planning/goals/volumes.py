@@ -58,7 +58,8 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
         elif snapshot.volumes_of(host) is None and host in hosts:
             yield fault(PATH, f"{host}/{name}", f"the agent of {host} to be connected, because it removes the volume")
         elif is_awaited(snapshot, host, volume) and host in hosts and (users := sharing(snapshot, volume)):
-            yield fault(PATH, f"{host}/{name}", f"a volume that no node uses: it is shared by {listed(users)}")
+            way = "first scale them to 0; those that wake by themselves have to lose their thresholds"
+            yield fault(PATH, f"{host}/{name}", f"a volume that no node uses: it is shared by {listed(users)}; {way}")
         elif is_awaited(snapshot, host, volume) and host in hosts:
             network = snapshot.network(volume.network or "")
             way = "remove its network, or its thresholds," if network is not None and network.wakes else "scale it away"

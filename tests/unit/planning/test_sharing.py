@@ -14,7 +14,7 @@ from odyssey.planning.steps import PlanRefused
 from odyssey.services import Wish
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning.test_volumes import NEW, seen, told
-from tests.unit.planning.wishes import apply_platform, move_volume, remove_platform, remove_volumes
+from tests.unit.planning.wishes import apply_platform, move_volume, remove_platform, remove_volumes, scale_network
 from tests.unit.planning.worlds import Json, World, check, network, platform
 
 NODE, MEDIA = "shop-media-shared-1", "shop-media-shared-1-data"
@@ -173,6 +173,17 @@ def test_it_neither_moves_nor_goes_while_somebody_wants_it(wish: Wish) -> None:
     world.reach(ScaleGoal("shop", "web", 0))
     world.wish(wish)
     assert world.state.left == ({"shop/media-shared": {NODE: "h3"}} if wish is MOVE else {})
+
+
+def test_it_moves_while_a_network_that_wakes_is_held_at_0_and_the_plan_tells_it() -> None:
+    world = World()
+    world.state = seen(world.state, {"h2": HAS}, exchange="0.0.0.0:7422")
+    wakes = {"scale": {"min": 0, "max": 2}, "service": {}, "thresholds": [{"metric": "cpuPercent", "target": 60}]}
+    world.wish(apply_platform(platform({"web": gallery(**wakes)["networks"]["web"]})))
+    assert "network scale NETWORK 0" in refused(world, MOVE)
+    world.wish(scale_network("shop", "web", 0))
+    assert "lose their thresholds" in refused(world, remove_volumes((f"h2/{MEDIA}",)))
+    assert told(world.wish(MOVE)) == {f"h3/{MEDIA}": f"+ of {NODE}, copied"}
 
 
 @pytest.mark.parametrize(
