@@ -123,6 +123,7 @@ class Alarms:
         held = self._view.held(rfc3339(time.time() - WAIT_SECONDS))
         # Of what changed while they were asked, answers may tell how it was.
         held |= {key for key, document in self._view.documents.items() if document is not before.get(key)}
+        held |= before.keys() - self._view.documents.keys()
         return Sight(
             time.time(), dict(self._view.documents), connected=connected, left=self._hub.left(),
             fenced=self._hub.fenced(), epoch=self._hub.epoch, agents=agents, vitals=vitals,

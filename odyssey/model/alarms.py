@@ -15,6 +15,7 @@ from datetime import datetime
 from odyssey.model import fabric_alarms, machine_alarms, place_alarms
 from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
+from odyssey.model.journal_alarms import is_unkept, journals
 from odyssey.model.naming import NETCONF, full_key, is_controller, network_document
 from odyssey.model.revisions import BY_HAND, FAILED, PAUSED, in_short
 from odyssey.model.sight import (
@@ -48,7 +49,7 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
     """Everything that is wrong, with odysseyd's `own`, worst first; what follows from another is counted there."""
     sources: tuple[Source, ...] = (
         _fenced, _twins, fabric_alarms.controllers, place_alarms.places, fabric_alarms.switches, _frozen, _hosts,
-        _drains, _networks, _rollouts, _unkept, fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders,
+        _drains, _networks, _rollouts, journals, fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders,
         _transactions, _netconf, _certificates, _disks, machine_alarms.hypervisors,
     )  # fmt: skip
     found = list(own)
@@ -274,23 +275,26 @@ def _sick(sight: Sight, key: str, nodes: Iterable[Json]) -> Iterator[Alarm]:
         kind = "standby nodes" if phase == STANDBY else "nodes"
         several = f"{len(sick)} of {len(whole)} {kind} of {key} do not serve: {first} {sick[first]}"
         alone = f"{first} {sick[first]}" + (f"; no node of {key} serves" if severity is Severity.CRITICAL else "")
-        host = next(node["host"] for node in these if node["node"] == first)
+        node = next(node for node in these if node["node"] == first)
         yield Alarm(
             severity, f"node/{first}" if len(sick) == 1 else f"network/{key}", alone if len(sick) == 1 else several,
-            _healed(sight, first, host, runs=sick[first].startswith(UNHEALTHY)),
+            _healed(sight, node, runs=sick[first].startswith(UNHEALTHY)),
             affects=tuple(f"node/{name}" for name in sick) if len(sick) > 1 else (),
         )  # fmt: skip
 
 
-def _healed(sight: Sight, node: str, host: str, *, runs: bool) -> str:
+def _healed(sight: Sight, node: Json, *, runs: bool) -> str:
     """What to do about a node that does not serve; `runs` if its program is there, which nobody starts anew."""
-    look = f"odysseyctl explain {node}, odysseyctl logs {node}"
+    name, host = node["node"], node["host"]
+    look = f"odysseyctl explain {name}, odysseyctl logs {name}"
+    if is_unkept(sight, node):
+        return f"its agent does not know it: odysseyctl node rm {name}, then odysseyctl network scale"
     if not runs:
         return f"{look}; its agent goes on trying"
     if sight.hung:  # and takes the packets of programs that are well
         command = fabric_alarms.way_out(sight, sight.hung[0]) or "look there first"
         return f"the cause is likely {named(sight.hung)}, which may hang: {command}; else {look}"
-    return f"{look}; if it hangs, on {host}: docker restart {node}"
+    return f"{look}; if it hangs, on {host}: docker restart {name}"
 
 
 def _restarted(sight: Sight, nodes: Iterable[Json]) -> Iterator[Alarm]:
@@ -380,19 +384,6 @@ def _frozen(sight: Sight) -> Iterator[Alarm]:
     if sight.frozen is not None:
         remedy = "look at the management network; if those hosts are really gone: odysseyctl deciding resume"
         yield Alarm(Severity.MAJOR, "deciding", f"no node is moved: {sight.frozen}", remedy)
-
-
-def _unkept(sight: Sight) -> Iterator[Alarm]:
-    """Nodes that stand and that their agent does not know: it has lost its journal, and repairs none of them."""
-    for host, told in sorted(sight.agents.items()):
-        seen = part(told, "nodes")
-        here = [node["node"] for node in sight.nodes_on(host) if node["phase"] != DRAINING]
-        unknown = [name for name in here if seen.get(name, {}).get("committed") is False]
-        lost = [name for name in unknown if f"node/{name}" not in sight.held]
-        if lost:
-            text = f"the agent of {host} has lost its journal: nobody repairs {named(lost)}"
-            remedy = f"replace each: odysseyctl node rm {lost[0]}, then odysseyctl network scale; volumes stay"
-            yield Alarm(Severity.MAJOR, f"journal/{host}", text, remedy, affects=tuple(f"node/{name}" for name in lost))
 
 
 # Work that does not end

@@ -103,7 +103,7 @@ def _lost(sight: Sight, place: _Place) -> Alarm | None:
     keys = {f"{node['platform']}/{node['network']}" for node in left}
     ended = sorted(key for key in keys if all(node["phase"] != ADMITTED for node in sight.nodes_of(key)))
     text = f"{name} is lost, with {plural(len(silent), 'host')} and {named(list(out))}"
-    text += f": its {plural(len(left), 'node')} start elsewhere, but for those with a volume" if left else ""
+    text += f": others take the place of its {plural(len(left), 'node')}, but for those with a volume" if left else ""
     return Alarm(
         Severity.CRITICAL if ended else Severity.MAJOR, place.subject,
         text + (f"; no node is left of {named(ended)}" if ended else ""), remedy, _since(sight, place),

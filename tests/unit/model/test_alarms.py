@@ -94,7 +94,7 @@ def test_a_lost_host_tells_that_others_take_the_place_of_its_nodes() -> None:
     state = documents()
     for name in ("shop-lb-2", "shop-app-2"):
         node = state.pop(f"node/{name}")
-        state[f"fenced/{name}"] = {key: node[key] for key in ("node", "platform", "network", "host")}
+        state[f"fenced/{name}"] = {"name": name, **{key: node[key] for key in ("platform", "network", "host")}}
     found = [one for one in alarms_of(sight(documents=state, connected=only("h1", "h3"))) if one.subject == "host/h2"]
     assert found[0].text == "h2 is lost: others take the place of its 2 nodes"
     assert found[0].remedy == "look at its power; if it never comes back: odysseyctl host rm h2 --lost"
@@ -188,9 +188,20 @@ def test_nodes_that_their_agent_does_not_know_are_told_once_for_a_host() -> None
     agents = {**sight().agents, "h1": observed("h1", shop_app_1=unknown, shop_lb_1=unknown)}
     found = one(sight(agents=agents))
     assert (found.severity, found.subject) == (Severity.MAJOR, "journal/h1")
-    assert found.text.startswith("the agent of h1 has lost its journal: nobody repairs shop-")
+    assert found.text.startswith("the agent of h1 has lost its journal, or a part of it: nobody repairs shop-")
     held = frozenset({"node/shop-app-1", "node/shop-lb-1"})
     assert alarms_of(sight(agents=agents, held=held)) == ()  # they are only being started
+
+
+def test_an_old_journal_keeps_nodes_that_have_gone_and_lacks_new_ones() -> None:
+    old = {**sight().agents, "h1": {"nodes": {**observed("h1")["nodes"], "shop-app-2": {"committed": True}}}}
+    found = one(sight(agents=old))
+    assert (found.subject, found.text.partition("keeps ")[2][:10]) == ("strays/h1", "shop-app-2")
+    stops = {"id": "c.1", "participants": ["h1"], "awaited": [], "created": "2026-01-01T00:00:00Z"}
+    assert not any(it.subject == "strays/h1" for it in alarms_of(sight(agents=old, transactions=[stops])))
+    lacking = alarms_of(sight(agents={**sight().agents, "h2": {"nodes": {}}}))
+    assert "journal/h2" in {it.subject for it in lacking}
+    assert all("odysseyctl node rm" in it.remedy for it in lacking)
 
 
 def test_many_sick_nodes_of_a_network_are_one_alarm() -> None:
