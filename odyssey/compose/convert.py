@@ -204,5 +204,5 @@ def _said(declared: Any) -> list[str]:
 
 _DECLARED = {
     "networks": "left out: Odyssey chooses subnets and VLANs, and nothing is open that is not declared",
-    "volumes": "of this only an NFS server counts; other volumes are on the host of their node, and begin empty",
+    "volumes": "only NFS counts, and a small bound folder; others are on the host of their node, and begin empty",
 }

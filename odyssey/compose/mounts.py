@@ -83,6 +83,11 @@ def _volume(draft: Draft, mount: Json) -> None:
         _own(draft, target, {"nfs": nfs})
         draft.taken("volumes")
         return
+    found = draft.look(options["device"]) if shapes.is_bound(options) else None
+    if isinstance(found, Folder) and found.files and not _empty(found) and not _written(draft, str(name), found):
+        # With an empty volume in place of its configuration a program starts with defaults, maybe open to all.
+        _only_read(draft, options["device"], found.files, mount)
+        return
     if name is None and _code(draft):
         draft.changed("volumes", f"{target}: needless, as no folder is bound over what the image has there")
         return
@@ -175,12 +180,16 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
             return
         draft.changed("volumes", f"{source}: a volume of the node at {target}, which begins empty: copy what it needs")
     else:
-        join = posixpath.join
-        inner = {join(target, name): (join(source, name), file) for name, file in found.files.items()}
-        _files(draft, inner, mount)
-        if not mount.get("read_only"):
-            text = f"{source} is only read: what a node adds to {target} is lost with the node. If it writes there, say"
-            draft.guessed("volumes", f'{text} "volumes": {{"{target}": {{}}}} in place of these files')
+        _only_read(draft, source, found.files, mount)
+
+
+def _only_read(draft: Draft, source: str, files: Mapping[str, File], mount: Json) -> None:
+    """A small folder in which no program is known to write."""
+    join, target = posixpath.join, mount["target"]
+    _files(draft, {join(target, name): (join(source, name), file) for name, file in files.items()}, mount)
+    if not mount.get("read_only"):
+        text = f"{source} is only read: what a node adds to {target} is lost with the node. If it writes there, say"
+        draft.guessed("volumes", f'{text} "volumes": {{"{target}": {{}}}} in place of these files')
 
 
 def _written(draft: Draft, source: str, folder: Folder) -> bool:

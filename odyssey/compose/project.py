@@ -186,6 +186,9 @@ class _Reader:
                 self.places[part, key] = tree.place((part, key))
                 if part in ("secrets", "configs") and item and "file" in item:
                     found[part] = {**found[part], key: {**item, "file": self._path(item["file"], folder)}}
+                elif part == "volumes" and item and shapes.is_bound(options := item.get("driver_opts", {})):
+                    options = {**options, "device": self._path(options["device"], folder)}
+                    found[part] = {**found[part], key: {**item, "driver_opts": options}}
         return dict(merged(base, {**found, "services": services}))
 
     def _included(self, entry: Any, folder: str, tree: Tree) -> Json:

@@ -43,6 +43,11 @@ def flag(value: Any) -> bool:
     return text(value).lower() in ("true", "yes", "on", "y", "1")
 
 
+def is_bound(options: Mapping[str, Any]) -> bool:
+    """Whether the `driver_opts` of a volume make it a folder of the machine, which `device` names."""
+    return isinstance(options.get("device"), str) and bool({"bind", "rbind"} & {*text(options.get("o")).split(",")})
+
+
 def seconds(value: Any) -> float:
     """A duration such as ``1m30s``. Raises ValueError."""
     spans = _SPAN.findall(text(value))

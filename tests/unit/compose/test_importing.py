@@ -217,6 +217,13 @@ def test_mounts(mount: str, found: Json) -> None:
     assert {key: made_of[key] for key in ("volumes", "files", "tmpfs") if key in made_of} == found
 
 
+def test_a_volume_that_is_a_bound_folder_brings_its_configuration() -> None:
+    bound = "{driver_opts: {type: none, o: bind, device: ./conf}}"
+    text = f"volumes: {{a: {bound}, b: {bound}}}\nservices: {{web: {{image: demo, volumes: ['a:/etc/x', 'b:/data']}}}}"
+    web = networks(text, conf__a_ini="a")["web"]
+    assert (web["files"], web["volumes"]) == ({"/etc/x/a.ini": {"from": "conf/a.ini"}}, {"/data": {}})
+
+
 def _quoted(mount: str) -> str:
     return mount if mount.startswith("{") else f"'{mount}'"
 
