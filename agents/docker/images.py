@@ -50,12 +50,23 @@ class Stored:
     references: tuple[str, ...]
     size: int
     created: int
+    digests: tuple[str, ...] = ()
 
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Stored:
         """Read one item of GET /images/json."""
         tags = tuple(tag for tag in document.get("RepoTags") or () if tag != "<none>:<none>")
-        return cls(document["Id"], tags, int(document["Size"]), int(document["Created"]))
+        digests = tuple(name for name in document.get("RepoDigests") or () if name != "<none>@<none>")
+        return cls(document["Id"], tags, int(document["Size"]), int(document["Created"]), digests)
+
+    @property
+    def names(self) -> list[str]:
+        """What people know it by: its tags, else the digest by which it was pulled."""
+        return [name for name in self.references if not name.startswith(f"{KEPT}:")] or list(self.digests)
+
+    def is_among(self, kept: frozenset[str]) -> bool:
+        """Whether one of these ids and references means it."""
+        return not kept.isdisjoint((self.id, *self.references, *self.digests))
 
 
 class Uses:
@@ -311,7 +322,7 @@ class Images:
         return {
             "images": {
                 one.id: {
-                    "references": [name for name in one.references if not name.startswith(f"{KEPT}:")],
+                    "references": one.names,
                     "size": one.size, "created": _moment(one.created),
                     "used": _moment(used[one.id]) if one.id in used else None, "users": users.get(one.id, []),
                 }
@@ -342,7 +353,7 @@ class Images:
             await in_thread(self._uses.forget, image)
         for image in sorted(used.keys() & stored.keys(), key=used.__getitem__):
             one = stored[image]
-            if image in users or kept.intersection((image, *one.references)):
+            if image in users or one.is_among(kept):
                 continue
             if not everything and (time.time() - used[image] < YOUNG_SECONDS or not self._is_full(root)):
                 break
@@ -358,8 +369,7 @@ class Images:
         what = f"remove image {image.id[:19]}"
         await self._engine.run(what, lambda client: client.remove_image(image.id, force=True))
         await in_thread(self._uses.forget, image.id)
-        names = [name for name in image.references if not name.startswith(f"{KEPT}:")]
-        return {"image": image.id, "references": names, "size": image.size}
+        return {"image": image.id, "references": image.names, "size": image.size}
 
 
 def joined(parts: Iterable[bytes], size: int = CHUNK) -> Generator[bytes, None, None]:

@@ -8,7 +8,6 @@ from functools import partial
 from typing import Any
 
 from odyssey.api.method import Answer, Asked, answers
-from odyssey.model.references import familiar
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.images import LIST_SECONDS
 from odyssey.orchestrator.images import Images as Store
@@ -99,7 +98,7 @@ class Images:
         before = self._view.state().images
         removed = await self._store.tidy(everything=True)
         state = self._view.state()
-        needed = set(map(familiar, users(state)))
+        needed = set(users(state))
         unused = (name for name, image in before.items() if needed.isdisjoint((name, image)))
         await self._keep(asked, {name: None for name in unused if state.images.get(name) == before[name]})
         return {"removed": removed}

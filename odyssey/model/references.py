@@ -7,6 +7,7 @@ import re
 
 _ID = re.compile(r"sha256:[0-9a-f]{64}")
 _HUB = re.compile(r"((index\.)?docker\.io/)?(library/(?=[^/]*$))?")
+_TAG_BEFORE_DIGEST = re.compile(r":[^/:@]+(?=@)")
 
 
 def registry_of(reference: str) -> str | None:
@@ -27,5 +28,5 @@ def has_digest(reference: str) -> bool:
 
 def familiar(reference: str) -> str:
     """The one spelling of a name that `docker images` shows: ``nginx:latest`` for ``docker.io/library/nginx``."""
-    short = _HUB.sub("", reference, count=1)
+    short = _TAG_BEFORE_DIGEST.sub("", _HUB.sub("", reference, count=1))
     return short if ":" in short.rpartition("/")[2] else f"{short}:latest"

@@ -81,17 +81,17 @@ def image_of(network: Network, snapshot: Snapshot) -> str | None:
 
 
 def users(snapshot: Snapshot) -> dict[str, frozenset[str]]:
-    """The networks (``shop/app``) that name an image, by what they call it: a reference or an id.
+    """The networks (``shop/app``) that name an image, by its id, or its reference as engines spell that.
 
     Revisions count that a network may go back to, and nodes that still run.
     """
     found: defaultdict[str, set[str]] = defaultdict(set)
     for platform in (*snapshot.platforms.values(), *snapshot.wanted.values()):
         for network in platform.networks.values():
-            found[network.image].add(network.key)
+            found[familiar(network.image)].add(network.key)
     for name, revision in snapshot.revisions.items():
         for image in filter(None, (revision.template["image"], revision.image_id)):
-            found[image].add(name.rpartition("/")[0])
+            found[familiar(image)].add(name.rpartition("/")[0])
     for node in snapshot.nodes.values():
         if node.image_id is not None:
             found[node.image_id].add(node.key)

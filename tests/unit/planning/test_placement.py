@@ -14,6 +14,7 @@ from odyssey.model.holdings import Holdings
 from odyssey.model.references import familiar, registry_of
 from odyssey.planning.documents import node_spec
 from odyssey.planning.goals import ScaleGoal, plan
+from odyssey.planning.images import users
 from odyssey.planning.steps import PlanRefused
 from tests.unit.planning.wishes import apply_platform
 from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, snapshot
@@ -268,6 +269,15 @@ def test_one_host_that_hands_an_image_over_is_enough() -> None:
 def test_the_refusal_of_an_image_tells_its_name_at_docker_hub() -> None:
     with pytest.raises(PlanRefused, match=r"docker\.io/postgres:16 for Docker Hub"):
         apply(one(count=1, image="postgres:16"))
+
+
+@pytest.mark.parametrize(
+    ("said", "listed"),
+    [("docker.io/library/redis:7", "redis:7"), ("r:5000/a", "r:5000/a:latest"),
+     ("r:5000/a:1@sha256:" + "a" * 64, "r:5000/a@sha256:" + "a" * 64)],
+)  # fmt: skip
+def test_a_needed_image_is_kept_under_the_name_that_engines_list(said: str, listed: str) -> None:
+    assert users(apply(one(count=1, image=said))) == {listed: {"shop/app"}}
 
 
 def test_an_image_of_a_registry_may_be_pulled() -> None:
