@@ -38,6 +38,7 @@ YOUNG_SECONDS = 3600.0
 LOADING = 2
 """How often an image has to fit on the disk while it is loaded: the engine unpacks a copy."""
 _ID = re.compile(r"sha256:[0-9a-f]{64}")
+_NOT_LET_IN = re.compile(r"no basic auth credentials|unauthorized|docker login")
 
 _log = logging.getLogger(__name__)
 
@@ -201,7 +202,12 @@ class Images:
         if login is not None:
             value = await asyncio.to_thread(self._secrets.of_cluster, login["secret"])
             own = Login(login["user"], value.decode(errors="replace").strip())
-        await self._engine.pull(reference, own)
+        try:
+            await self._engine.pull(reference, own)
+        except DockerError as error:
+            if (advice := login_advice(str(error), login)) is None:
+                raise
+            raise NodeError(f"{error}; {advice}") from error
 
     async def _take(self, params: Mapping[str, Any]) -> Mapping[str, Any]:
         """Take a part of what `docker save` wrote; after the last one, tell which images were in it."""
@@ -370,6 +376,15 @@ class Images:
         await self._engine.run(what, lambda client: client.remove_image(image.id, force=True))
         await in_thread(self._uses.forget, image.id)
         return {"image": image.id, "references": image.names, "size": image.size}
+
+
+def login_advice(said: str, login: Mapping[str, str] | None) -> str | None:
+    """What to do where a pull failed for want of the right password: `docker login` is not the way here."""
+    if not _NOT_LET_IN.search(said):
+        return None
+    if login is None:
+        return 'if it needs a password, name user and secret under "registries" of the inventory (docs/platform.md)'
+    return f"user {login['user']} was not let in: odysseyctl secret set _cluster/{login['secret']} sets the password"
 
 
 def joined(parts: Iterable[bytes], size: int = CHUNK) -> Generator[bytes, None, None]:

@@ -328,6 +328,8 @@ def _unplaced(state: Snapshot, networks: Iterable[Network], there: list[Room]) -
 
 
 def _no_host(network: Network, node: str, reasons: dict[str, str]) -> Fault:
-    need = f"{network.resources.cpus:g} cpus and {network.resources.memory} MiB for {node}"
     expected = "a host that can take it; " + "; ".join(f"{host}: {reason}" for host, reason in reasons.items())
+    if reasons and all(reason.startswith("refused: ") for reason in reasons.values()):
+        return fault("$.networks", "a node to start", expected)  # no matter of room, and one fault for all networks
+    need = f"{network.resources.cpus:g} cpus and {network.resources.memory} MiB for {node}"
     return fault(network_path(network.name, "resources"), need, expected)

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from agents.docker.images import Stored
+from agents.docker.images import Stored, login_advice
 
 
 def test_an_image_that_was_pulled_by_digest_is_known_and_kept_by_it() -> None:
@@ -12,3 +12,9 @@ def test_an_image_that_was_pulled_by_digest_is_known_and_kept_by_it() -> None:
     bare, tagged = Stored.parse(listed), Stored.parse({**listed, "RepoTags": ["r:5000/a:1"]})
     assert (bare.names, tagged.names) == ([name], ["r:5000/a:1"])
     assert tagged.is_among(frozenset([name])) and not tagged.is_among(frozenset(["r:5000/a:2"]))
+
+
+def test_a_pull_that_is_not_let_in_tells_where_the_password_goes() -> None:
+    assert '"registries"' in str(login_advice("no basic auth credentials", None))
+    assert "secret set _cluster/r " in str(login_advice("unauthorized: who?", {"user": "u", "secret": "r"}))
+    assert login_advice("manifest unknown", None) is None
