@@ -44,6 +44,8 @@ def mistaken(inventory: Inventory | None, name: str, datapath_id: int) -> Mistak
         return Mistaken(name, f"{says}; the inventory says {declared.datapath_id:016x}: change one of them")
     shows = f"the switch with the datapath id {datapath_id:016x} shows a certificate for {name}"
     remedy = f"`odysseyctl ca issue switch {owner} --out DIR` makes the right one"
+    if declared is not None:
+        remedy += f", or if it is {name}, give it the datapath id {declared.datapath_id:016x}"
     return Mistaken(owner, f"{shows}, and the inventory calls it {owner}; {remedy}")
 
 

@@ -162,6 +162,8 @@ class Switches:
             return connection.unfit and f"switch {name} was refused, because {connection.unfit}"
         there = (self._mistaken(one, compilation) for one in self._connections.values())
         why = next((one.reason for one in there if one is not None and one.switch == name), self.admission.why(name))
+        if connection is not None and (own := self._mistaken(connection, compilation)) is not None:
+            why = why or own.reason  # it has the id of another switch, which the reason is then noted for
         return f"switch {name} is not connected" + (f": it was refused, because {why}" if why else "")
 
     async def connected(self, name: str, channel: Channel) -> None:

@@ -147,6 +147,16 @@ async def test_prepare_waits_a_moment_for_a_switch_that_is_away() -> None:
         await rig.participant.prepare(tx)
 
 
+async def test_a_switch_with_the_datapath_id_of_another_is_told_so() -> None:
+    rig = Rig()
+    await rig.restore({})
+    await rig.connect("sw1", 1)
+    await rig.connect("sw2", 1)
+    with pytest.raises(Refused, match=r"sw2 is not connected: it was refused.* give it the datapath id 0+2$"):
+        await rig.participant.prepare(rig.transaction({"changes": samples.shop()}, admit=samples.shop()))
+    await rig.close()
+
+
 async def test_open_transactions_reserve_room(rig: Rig) -> None:
     documents = samples.shop() | {"inventory": samples.inventory(max_entries=97)}
     await rig.carry_out(documents)  # 95 entries on sw1
