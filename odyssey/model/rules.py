@@ -22,7 +22,7 @@ from odyssey.model.service_rules import border_faults, pair_faults, service_faul
 from odyssey.model.snapshot import Snapshot
 from schemas import Fault
 
-NO_INVENTORY = fault("$", None, "an inventory before the first platform (service call setInventory)")
+NO_INVENTORY = fault("$", None, "an inventory before the first platform (odysseyctl inventory apply FILE)")
 _RESERVED_RANGES = tuple(
     IPv4Network(text) for text in ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "240.0.0.0/4")
 )

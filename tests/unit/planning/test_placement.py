@@ -261,6 +261,12 @@ def test_what_all_hosts_have_refused_is_not_told_as_a_lack_of_room() -> None:
         plan(state, apply_platform(one(count=1)).goal(state))
 
 
+def test_a_platform_before_the_inventory_is_told_the_command() -> None:
+    state = replace(snapshot(), inventory=None)
+    with pytest.raises(PlanRefused, match="odysseyctl inventory apply"):
+        plan(state, apply_platform(one(count=1)).goal(state))
+
+
 def test_one_host_that_hands_an_image_over_is_enough() -> None:
     image = "sha256:" + "a" * 64
     state = having("demo:1", snapshot(), h2=image)
