@@ -16,6 +16,7 @@ from odyssey.cli.sealing import LARGEST, checked, give
 from odyssey.cli.submit import CallOptions, require_done
 from odyssey.cli.text import document_text
 from odyssey.compose import ComposeError, Imported, Options, Project, declared, exposed, imported, read, usual_files
+from odyssey.model.references import registry_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +39,9 @@ class Wanted:
 def carry_over(app: App, wanted: Wanted) -> None:
     """Do it. Raises Failure; nothing is written then, unless a secret could not be set."""
     look = looking()
+    if wanted.registry is not None and (registry_of(f"{wanted.registry}/x") is None or "//" in f"{wanted.registry}/"):
+        advice = "Say a host with a dot or a port, without https:// and a last slash: docker.io, mirror:5000"
+        raise Failure(f"--registry {wanted.registry} is no registry to Docker", Exit.REFUSED, advice=advice)
     try:
         files = wanted.files or usual_files("", look)
         environment = {**os.environ, "PWD": str(Path.cwd())}  # a project without a name is called like its folder

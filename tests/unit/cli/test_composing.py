@@ -89,6 +89,12 @@ def test_images_tell_their_ports(ctl: Ctl, folder: Path) -> None:
     assert "docker image inspect" in ctl("platform", "import", "--images", "images.json").stderr
 
 
+@pytest.mark.parametrize("registry", ["mirror", "https://r.example.org", "r.example.org/"])
+def test_a_registry_that_no_host_would_ask_is_refused(ctl: Ctl, folder: Path, registry: str) -> None:
+    (folder / "compose.yaml").write_text("services: {a: {image: a}}")
+    assert "is no registry" in ctl("platform", "import", "--registry", registry).stderr
+
+
 def test_a_document_takes_in_the_files_beside_it(ctl: Ctl, daemon: FakeDaemon, folder: Path) -> None:
     ctl("platform", "import", "--border", "edge")
     plan = {"index": 1, "changes": [], "steps": []}
