@@ -8,10 +8,11 @@ from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from odyssey.model.faults import by_path, fault
+from odyssey.model.faults import by_path, fault, network_path
 from odyssey.model.naming import network_document, platform_document, wanted_document
 from odyssey.model.platform import Network, Platform
 from odyssey.model.reference_rules import users_elsewhere
+from odyssey.model.references import registry_of
 from odyssey.model.revisions import PAUSED
 from odyssey.model.rules import change_faults, platform_faults
 from odyssey.model.snapshot import Snapshot
@@ -19,12 +20,13 @@ from odyssey.planning.builder import ALL_PLATFORMS, Builder
 from odyssey.planning.counts import ceilings, doubts, present
 from odyssey.planning.documents import intent
 from odyssey.planning.goals.goal import Goal
+from odyssey.planning.images import known_images, loaded_image
 from odyssey.planning.nodes import grow, keep_standby, keys_of, network_tiers, retire, settle, shrink
 from odyssey.planning.operations import RETIRE, Draft
 from odyssey.planning.reshape import between, store_platform
 from odyssey.planning.revise import replaced
 from odyssey.planning.sharing import require_near
-from odyssey.planning.steps import PlanRefused, WatchStep
+from odyssey.planning.steps import Fetch, PlanRefused, WatchStep
 from odyssey.planning.targets import Target, to_count
 from schemas import Fault
 
@@ -64,6 +66,7 @@ class ApplyGoal(Goal):
             settle(builder, [network.key for network in leaving])
             _require_settled(builder, [network.key for network in leaving])
             builder.counts |= {network.key: 0 for network in leaving}
+        _pull_first(builder, [one for one in wanted.networks.values() if one.key in rolling])
         meanwhile = between(before, wanted)
         aside = _unconcerned(builder, before, wanted).difference(rolling)
         own = {one.key for one in wanted.networks.values() if one.key in aside and wanted.automatic(one)}
@@ -147,6 +150,27 @@ def _require_possible(now: Snapshot, wanted: Platform) -> None:
         raise PlanRefused(*faults)
     for network in (one for one in wanted.networks.values() if one.shares):
         require_near(now, network)
+
+
+def _pull_first(builder: Builder, networks: Iterable[Network]) -> None:
+    """Let one host pull each image of an update that none has: a mistyped name fails the call, and nothing waits.
+
+    Raises PlanRefused where all hosts have tried.
+    """
+    now = builder.now
+    assert now.inventory is not None
+    for network in networks:
+        image, nodes = network.image, now.nodes_of(network.key)
+        if registry_of(image) is None or loaded_image(image, now) or known_images(image, now):
+            continue
+        if any(node.image == image for node in nodes):
+            continue  # it is no new name, and its hosts are away
+        hosts = [name for name, one in now.inventory.hosts.items() if one.matches(network.labels)]
+        hosts = [name for name in (*(node.host for node in nodes), *sorted(hosts)) if name in now.present]
+        if host := next((name for name in hosts if name not in now.avoid), None):
+            builder.fetch([Fetch(host, None, image)])
+        elif hosts:
+            raise PlanRefused(fault(network_path(network.name, "image"), image, "an image that a host can pull"))
 
 
 def _woken(builder: Builder, platform: Platform) -> dict[str, int]:

@@ -292,6 +292,14 @@ def test_a_needed_image_is_kept_under_the_name_that_engines_list(said: str, list
     assert users(apply(one(count=1, image=said))) == {listed: {"shop/app"}}
 
 
+def test_an_update_pulls_its_image_before_anything_is_changed() -> None:
+    state, wish = apply(one(count=1)), apply_platform(one(count=1, image="r:5000/demo:2"))
+    assert plan(state, wish.goal(state)).steps[0].title == "bring r:5000/demo:2 to h1"
+    assert plan(replace(state, avoid={"h1": "full"}), wish.goal(state)).steps[0].title == "bring r:5000/demo:2 to h2"
+    with pytest.raises(PlanRefused, match="an image that a host can pull"):
+        plan(replace(state, avoid=dict.fromkeys(("h1", "h2", "h3"), "manifest unknown")), wish.goal(state))
+
+
 def test_an_image_of_a_registry_may_be_pulled() -> None:
     document = one(count=3, image="registry.example.org/demo:1")
     state = apply(document)
