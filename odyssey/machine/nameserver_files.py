@@ -27,6 +27,8 @@ OUTSIDE_RATE = 100
 """Questions a second by UDP from one /24 or /56 outside; more are sent to TCP, which no forged sender can use."""
 CONNECTIONS = 100
 """By TCP and TLS, of one address."""
+BACKEND_CONNECTIONS = 800
+"""dnsdist opens one to PowerDNS for each question that waits, and keeps it. Its unit lets PowerDNS open 1,024 files."""
 _HEAD = "Made by `odysseyctl names setup`, which keeps it once it was changed. Then: systemctl restart"
 
 
@@ -114,6 +116,7 @@ default-soa-content={site.host} hostmaster.{site.zone} 1 3600 600 604800 {NEGATI
 
 # only dnsdist asks, so every client looks like this machine
 local-address={places.loopback}:{BACKEND_PORTS[view]}
+max-tcp-connections={BACKEND_CONNECTIONS}
 disable-axfr=yes
 server-id={view}
 version-string=anonymous

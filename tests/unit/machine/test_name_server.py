@@ -11,7 +11,7 @@ import pytest
 from names.client import SOURCE
 from names.config import Config
 from odyssey.machine import nameserver_setup
-from odyssey.machine.nameserver_files import API_PORTS, CHECK_PORT, Places
+from odyssey.machine.nameserver_files import API_PORTS, CHECK_PORT, CONNECTIONS, Places, pdns_conf
 from odyssey.machine.nameserver_setup import own_resolvers, site_of
 from odyssey.model.records import HERE
 
@@ -50,3 +50,10 @@ def test_odyssey_names_finds_by_its_defaults_what_setup_makes() -> None:
     }
     assert (defaults["dnsdist"], defaults["api_key_file"]) == ((places.loopback, CHECK_PORT), places.api_key)
     assert SOURCE == HERE
+
+
+@pytest.mark.parametrize("view", API_PORTS)
+def test_one_client_cannot_take_all_connections_of_powerdns(view: str) -> None:
+    lines = pdns_conf(site_of(TOLD), Places(), view).splitlines()
+    settings = dict(line.split("=", 1) for line in lines if "=" in line)
+    assert 4 * CONNECTIONS < int(settings.get("max-tcp-connections", 20)) < 1024
