@@ -25,6 +25,8 @@ NEGATIVE_TTL = 5
 """Seconds for which a resolver may remember that a name did not exist (RFC 2308, 4)."""
 OUTSIDE_RATE = 100
 """Questions a second by UDP from one /24 or /56 outside; more are sent to TCP, which no forged sender can use."""
+RETURN_RATE = 100
+"""Questions a second for the world's names from an address by which a resolver of `forward` may hand them back."""
 CONNECTIONS = 100
 """By TCP and TLS, of one address."""
 BACKEND_CONNECTIONS = 800
@@ -168,7 +170,7 @@ setServFailWhenNoServer(true)
 local inside = makeRule({{{_texts((*site.inside, f"{HERE}/32"))}}})
 local refuse = RCodeAction(DNSRCode.REFUSED)
 addAction(OrRule({{NotRule(OpcodeRule(DNSOpcode.Query)), QTypeRule(DNSQType.AXFR), QTypeRule(DNSQType.IXFR)}}), refuse)
-
+{_no_circle(site)}
 -- the DS record of a zone is its parent's (RFC 4035, 3.1.4.1)
 addAction(AndRule({{inside, RDRule(), QTypeRule(DNSQType.DS), OrRule({{{apexes}}})}}), {world})
 addAction(AndRule({{inside, makeRule({{{_texts(site.zones(INSIDE))}}})}}), PoolAction('{INSIDE}'))
@@ -180,6 +182,19 @@ addAction(inside, {world})
 addAction(AndRule({{TCPRule(false), MaxQPSIPRule({OUTSIDE_RATE}, 24, 56)}}), TCAction())
 addAction(makeRule('{site.zone}'), PoolAction('{OUTSIDE}'))
 addAction(AllRule(), refuse)
+"""
+
+
+def _no_circle(site: Site) -> str:
+    """A resolver on this machine, such as systemd's, asks from one of its addresses and not from its own."""
+    if not site.forward:
+        return ""
+    senders = _texts((*site.forward, *site.addresses, "127.0.0.1", "::1"))
+    return f"""
+-- a question that a resolver hands back would go round for ever; the first one that is too many ends it
+local onward = OrRule({{QTypeRule(DNSQType.DS), NotRule(makeRule({{{_texts(site.zones(INSIDE))}}}))}})
+local circling = AndRule({{inside, makeRule({{{senders}}}), onward, MaxQPSIPRule({RETURN_RATE}, 32, 128)}})
+addAction(circling, RCodeAction(DNSRCode.SERVFAIL))
 """
 
 

@@ -11,7 +11,7 @@ import pytest
 from names.client import SOURCE
 from names.config import Config
 from odyssey.machine import nameserver_setup
-from odyssey.machine.nameserver_files import API_PORTS, CHECK_PORT, CONNECTIONS, Places, pdns_conf
+from odyssey.machine.nameserver_files import API_PORTS, CHECK_PORT, CONNECTIONS, Places, dnsdist_conf, pdns_conf
 from odyssey.machine.nameserver_setup import own_resolvers, site_of
 from odyssey.model.records import HERE
 
@@ -57,3 +57,11 @@ def test_one_client_cannot_take_all_connections_of_powerdns(view: str) -> None:
     lines = pdns_conf(site_of(TOLD), Places(), view).splitlines()
     settings = dict(line.split("=", 1) for line in lines if "=" in line)
     assert 4 * CONNECTIONS < int(settings.get("max-tcp-connections", 20)) < 1024
+
+
+def test_a_question_that_a_resolver_hands_back_does_not_go_round_for_ever() -> None:
+    text = dnsdist_conf(site_of(TOLD | {"forward": "10.0.0.1"}), Places())
+    before = text.partition("PoolAction('world')")[0]
+    assert "makeRule({'10.0.0.1', '192.0.2.13', '2001:db8::53', '127.0.0.1', '::1'}), onward, MaxQPSIPRule(" in before
+    assert "addAction(circling, RCodeAction(DNSRCode.SERVFAIL))" in before
+    assert "circling" not in dnsdist_conf(site_of(TOLD), Places())
