@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import shutil
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
@@ -24,6 +23,7 @@ from odyssey.process import Process, spawn
 from odyssey.security.renewal import Issuer
 from odyssey.state.audit import account
 from odyssey.state.store import Holder, Outage, Standing, StoreError, StoreUnusableError
+from rdmp.checkup import room
 from rdmp.client import Client
 from rdmp.decisionlog import MemoryDecisionLog
 from rdmp.endpoints import servers
@@ -168,8 +168,7 @@ class Standby(RpcHandler):
             self._ahead = int(sent - heard["time"])
 
     def _disk(self) -> Answer:
-        folder = self._process.config.state_dir
-        return {"path": str(folder), "free": shutil.disk_usage(folder).free}
+        return room(self._process.config.state_dir)
 
     # At the socket
 

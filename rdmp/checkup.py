@@ -25,6 +25,8 @@ LOW_DISK = 1 << 30
 """Bytes free where a daemon keeps its journal, below which it is told."""
 FULL_DISK = 100 << 20
 """Below so many it will soon end."""
+LOW_INODES, FULL_INODES = 10_000, 1_000
+"""The same in files that can still be made: many small ones fill a disk that has bytes to spare."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,9 +71,20 @@ def of_certificate(certificate: Certificate, now: float) -> Finding:
     return Finding("ok", "certificate", f"the certificate of {certificate.identity} is good until {day}")
 
 
+def room(folder: Path) -> dict[str, Any]:
+    """The disk of a folder as vitals tell it; without `inodes` where it has no fixed number of them, as btrfs."""
+    disk, files = shutil.disk_usage(folder), os.statvfs(folder)
+    told = {"path": str(folder), "free": disk.free, "size": disk.total}
+    return {**told, "inodes": files.f_favail} if files.f_files else told
+
+
 def of_disk(folder: Path, check: str = "disk") -> Finding:
     """Judge the room for a folder, which need not exist yet."""
-    free = shutil.disk_usage(next(one for one in (folder, *folder.parents) if os.path.exists(one))).free
+    disk = room(next(one for one in (folder, *folder.parents) if os.path.exists(one)))
+    free, inodes = disk["free"], disk.get("inodes", LOW_INODES)
+    if inodes < LOW_INODES and free >= FULL_DISK:
+        text, remedy = f"only {inodes} inodes are free for {folder}", f"remove files: df -i {folder}"
+        return Finding("fault" if inodes < FULL_INODES else "warning", check, text, remedy)
     text = f"{free >> 20} MiB are free for {folder}"
     if free >= LOW_DISK:
         return Finding("ok", check, text)

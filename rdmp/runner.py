@@ -8,7 +8,6 @@ import functools
 import json
 import logging
 import random
-import shutil
 import sqlite3
 import ssl
 import time
@@ -19,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from rdmp.certificates import OwnCertificate
+from rdmp.checkup import room
 from rdmp.dialler import Dialler
 from rdmp.endpoints import Endpoint
 from rdmp.finding import AGAIN_SECONDS
@@ -212,9 +212,7 @@ class ParticipantRunner:
         if method == "journal":
             return await self._tell_journal(tuple(params.get("without", ())), progress)
         if method == "vitals":
-            disk = shutil.disk_usage(self._journal.path.parent)
-            room = {"path": str(self._journal.path.parent), "free": disk.free, "size": disk.total}
-            return {"disk": room, "release": __version__, "time": time.time()}
+            return {"disk": room(self._journal.path.parent), "release": __version__, "time": time.time()}
         tx = params["tx"]
         return {"journal": self._core.status(tx), "participant": await self._participant.status(tx)}
 

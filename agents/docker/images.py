@@ -7,6 +7,7 @@ import asyncio
 import base64
 import contextlib
 import logging
+import os
 import re
 import shutil
 import time
@@ -368,8 +369,7 @@ class Images:
         return removed
 
     def _is_full(self, root: str) -> bool:
-        disk = shutil.disk_usage(root)
-        return 100 * disk.used > self._exchange.limits.disk_percent * (disk.used + disk.free)
+        return is_full(root, self._exchange.limits.disk_percent)
 
     async def _drop(self, image: Stored) -> Mapping[str, Any]:
         what = f"remove image {image.id[:19]}"
@@ -399,6 +399,13 @@ def joined(parts: Iterable[bytes], size: int = CHUNK) -> Generator[bytes, None, 
             waiting, length = [], 0
     if waiting:
         yield b"".join(waiting)
+
+
+def is_full(root: str, percent: float) -> bool:
+    """By bytes or by inodes: images of many small files use those up first."""
+    disk, files = shutil.disk_usage(root), os.statvfs(root)
+    crowded = 100 * (files.f_files - files.f_ffree) > percent * files.f_files
+    return crowded or 100 * disk.used > percent * (disk.used + disk.free)
 
 
 def _mib(size: int) -> int:

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
@@ -24,6 +23,7 @@ from odyssey.orchestrator.questions import Questions, each
 from odyssey.orchestrator.scaler import Scaler
 from odyssey.planning.participants import PARTICIPANTS, expected
 from odyssey.state.view import StateView
+from rdmp.checkup import room
 from rdmp.hub import Hub
 from rdmp.moment import rfc3339
 from rdmp.rpc import PeerAbsent, RpcError, RpcTimeout
@@ -89,8 +89,7 @@ class Alarms:
             except RpcError:
                 return {}
 
-        disk = shutil.disk_usage(self._folder)
-        own = {"disk": {"path": str(self._folder), "free": disk.free, "size": disk.total}}
+        own = {"disk": room(self._folder)}
         return {"odysseyd": own, **dict(zip(names, await asyncio.gather(*map(ask, names)), strict=True))}
 
     async def _all_back(self) -> None:

@@ -32,7 +32,7 @@ from odyssey.model.sight import (
     shortened,
 )
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
-from rdmp.checkup import FULL_DISK, LOW_DISK
+from rdmp.checkup import FULL_DISK, FULL_INODES, LOW_DISK, LOW_INODES
 from rdmp.roles import reserved_role
 from rdmp.texts import named, plural
 from rdmp.tls import Certificate, Identity
@@ -466,7 +466,11 @@ def _disks(sight: Sight) -> Iterator[Alarm]:
 
 def disk_alarm(name: str, disk: Json) -> Iterator[Alarm]:
     """A daemon that cannot write its journal ends. `disk` is as in its vitals, or empty."""
-    if disk and disk["free"] < LOW_DISK:
+    if (inodes := disk.get("inodes", LOW_INODES)) < LOW_INODES and disk["free"] >= FULL_DISK:
+        severity = Severity.CRITICAL if inodes < FULL_INODES else Severity.MAJOR
+        text = f"the disk of {name} has too many files: {inodes} inodes are free in {disk['path']}"
+        yield Alarm(severity, f"disk/{name}", text, f"remove files there: df -i {disk['path']}")
+    elif disk and disk["free"] < LOW_DISK:
         severity = Severity.CRITICAL if disk["free"] < FULL_DISK else Severity.MAJOR
         full = "nearly full" if disk["free"] >> 20 else "full"
         text = f"the disk of {name} is {full}: {disk['free'] >> 20} MiB are free in {disk['path']}"
