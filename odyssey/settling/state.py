@@ -322,10 +322,13 @@ class _Settling:
 
     def homes(self, seq: int | None) -> None:
         """A node's data is where it runs, else where it ran last: a volume may have moved, and its old copy stayed."""
-        used = sorted(
+        used = [
             (one["used"], one.get("seq", 0), name.rpartition("-")[0], host)
             for host, agent in self._agents.items() for name, one in below(agent.documents, "volume/").items()
-        )  # fmt: skip
+        ]  # fmt: skip
+        # The clocks of hosts differ, so they decide only where an agent of the release before has noted no seq.
+        by_clock = {node for _, at, node, _ in used if not at}
+        used.sort(key=lambda one: (0 if one[2] in by_clock else one[1], one))
         last = {node: host for _, _, node, host in used}
         ran = {(node, host) for _, _, node, host in used}
         since = {node for _, at, node, _ in used if seq is not None and at > seq}  # the old copy may be gone by now

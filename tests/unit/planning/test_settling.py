@@ -201,6 +201,17 @@ def test_a_volume_that_moved_since_the_backup_is_found_although_its_old_copy_is_
     assert world.state.folded(found.changes).homes()["shop/db"] == {"shop-db-1": second if moved else first}
 
 
+@pytest.mark.parametrize("there", [{"used": "2025", "seq": 11}, {"used": "2027"}], ids=["clock behind", "older agent"])
+def test_transactions_tell_where_data_was_last_and_clocks_only_where_they_cannot(there: Json) -> None:
+    world = running()
+    old, first = world.state, world.state.nodes["shop-db-1"].host
+    world.wish(wishes.remove_platform("shop"))
+    second = min({"h1", "h2"} - {first})
+    notes = {first: {"used": "2026", "seq": 10}, second: there}
+    used = {host: Member({"volume/shop-db-1-data": note}) for host, note in notes.items()}
+    assert settled(old, members(world) | used)[0].homes()["shop/db"] == {"shop-db-1": second}
+
+
 def test_the_newest_secret_of_most_hosts_counts() -> None:
     world = running()
     heard = members(world)
