@@ -97,6 +97,7 @@ class SwitchConnection:
         """What it was last brought to and read back with; None from the first change on the way to something else."""
         self.filled = False  # it has held an intent, and so forwards also while it is brought to the next
         self.inspected = False  # what it holds was read: it is or was one of the inventory
+        self.trials = 0
         self.foreign = 0
         self.learned: Mapping[int, int] = {}
         """By cookie, how many entries it had learned at the last look."""
@@ -155,6 +156,15 @@ class SwitchConnection:
 
     def _lose_role(self) -> None:
         self.role = self.known = self.confirmed = None
+
+    @contextlib.contextmanager
+    def on_trial(self) -> Iterator[None]:
+        """Count it as in use while an inventory that brings it is prepared: it may be full, and has to be read."""
+        self.trials += 1
+        try:
+            yield
+        finally:
+            self.trials -= 1
 
     @contextlib.contextmanager
     def _writing(self) -> Iterator[None]:

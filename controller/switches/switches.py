@@ -77,9 +77,10 @@ class Switches:
         return connection
 
     def in_use(self, name: str, channel: Channel) -> bool:
-        """Tell whether a channel leads to a switch of the inventory."""
-        connection = self.connection(name)
-        return connection is not None and connection.channel is channel and name in self._target().tables
+        """Tell whether a channel leads to a switch of the inventory, or of one that is being prepared."""
+        if (connection := self._connections.get(name)) is None or connection.channel is not channel:
+            return False
+        return connection.trials > 0 or (self.connection(name) is not None and name in self._target().tables)
 
     def asked(self, name: str) -> SwitchConnection:
         """Return the connection to a switch of the inventory that somebody asks for; raises RpcError."""
@@ -130,7 +131,10 @@ class Switches:
         """
         names = after.tables.keys() - now.tables.keys()
         new = [one for name, one in self._connections.items() if name in names]
-        tried = await asyncio.gather(*(self._tried(one, after) for one in new))
+        with contextlib.ExitStack() as stack:
+            for one in new:
+                stack.enter_context(one.on_trial())
+            tried = await asyncio.gather(*(self._tried(one, after) for one in new))
         return {one.name: why for one, why in zip(new, tried, strict=True) if why is not None}
 
     async def _tried(self, connection: SwitchConnection, after: Compilation) -> str | None:

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from controller.entries.flows import TableSet
+from controller.switches.channel import FlowReading
 from rdmp.participant import Refused
 from rdmp.rpc import RpcError
 from tests.unit.controller import samples, single_tables
@@ -47,6 +48,24 @@ async def test_a_switch_that_serves_nodes_is_not_tried_when_the_journal_is_lost(
     await again.participant.prepare(again.transaction(None, admit=samples.shop()))
     assert [switch.tables for switch in switches] == held and not any(switch.writes for switch in switches)
     await again.close()
+
+
+async def test_a_switch_that_an_inventory_brings_is_not_paced_while_it_is_read(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After the loss of a journal it is full, and a stranger's share of time is too little to read it."""
+    switch, exempt = rig.switches["sw1"], []
+    in_use, read = rig.participant.switches.in_use, switch.read_flows
+
+    async def reading(cookie: int = 0, mask: int = 0) -> FlowReading:
+        exempt.append(in_use("sw1", switch))
+        return await read(cookie, mask)
+
+    monkeypatch.setattr(switch, "read_flows", reading)
+    rig.switches["sw2"].refuse = "TABLE_FULL"
+    with pytest.raises(Refused):
+        await rig.carry_out(samples.shop())
+    assert exempt and all(exempt) and not in_use("sw1", switch)
 
 
 @pytest.fixture
