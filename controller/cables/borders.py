@@ -20,6 +20,8 @@ from controller.switches.switches import Switches
 
 BURST = 12
 WATCH_SECONDS = 30.0
+AGAIN_SECONDS = 5.0  # while another MAC address is suspected
+SURE = 4  # times in a row; where a peer is silent, a dozen other frames a second feign one in sixteen
 PAUSE = 0.5  # seconds for the answers, and for a switch to count them
 BROADCAST = (1 << 48) - 1
 Peer = Literal["answers", "other MAC", "silent", "unknown"]
@@ -32,28 +34,35 @@ class Peers:
         self._switches = switches
         self._leads = leads
         self._last: Mapping[str, tuple[Border, Peer]] = {}
+        self._suspected: Mapping[str, int] = {}  # by border, how often in a row it had another MAC address
         self._asking = asyncio.Lock()  # two would count each other's answers
 
     async def ask(self) -> dict[str, Peer]:
         """Ask now; returns the answers by border."""
         async with self._asking:
             inventory = self._switches.target.intent.inventory
-            if inventory is not None and self._leads():
-                borders = list(inventory.borders.values())
-                answers = await asyncio.gather(*(peer_of(self._switches, inventory.mac, one) for one in borders))
-                self._last = {one.name: (one, answer) for one, answer in zip(borders, answers, strict=True)}
-            return self.known()
+            if inventory is None or not self._leads():
+                self._last, self._suspected = {}, {}
+                return {}
+            asked = (peer_of(self._switches, inventory.mac, one) for one in inventory.borders.values())
+            answers = dict(zip(inventory.borders, await asyncio.gather(*asked), strict=True))
+            self._last = {name: (inventory.borders[name], answer) for name, answer in answers.items()}
+            others = (name for name, answer in answers.items() if answer == "other MAC")
+            self._suspected = {name: self._suspected.get(name, 0) + 1 for name in others}
+            return answers
 
     def known(self) -> dict[str, Peer]:
-        """The last answers by border, but for those that the inventory has changed since."""
+        """The last answers by border, but for mere suspicions, and those that the inventory has changed since."""
         inventory = self._switches.target.intent.inventory
         borders = {} if inventory is None or not self._leads() else inventory.borders
-        return {name: answer for name, (border, answer) in self._last.items() if borders.get(name) == border}
+        sure = {name: last for name, last in self._last.items() if self._suspected.get(name, SURE) >= SURE}
+        return {name: answer for name, (border, answer) in sure.items() if borders.get(name) == border}
 
     async def watch(self) -> None:
         """Ask again and again, until cancelled: nothing else tells that a router was replaced."""
         while True:
-            await asyncio.sleep(WATCH_SECONDS)
+            unsure = any(count < SURE for count in self._suspected.values())
+            await asyncio.sleep(AGAIN_SECONDS if unsure else WATCH_SECONDS)
             await self.ask()
 
 

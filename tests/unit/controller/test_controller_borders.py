@@ -1,0 +1,27 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What `status` is told of the routers of borders."""
+
+from __future__ import annotations
+
+from unittest.mock import AsyncMock
+
+import pytest
+
+from controller.cables import borders
+from tests.unit.controller import samples
+from tests.unit.controller.participant_rig import Rig
+
+pytest_plugins = ["tests.unit.controller.participant_rig"]
+
+
+async def test_traffic_that_feigns_another_router_now_and_then_raises_no_alarm(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await rig.carry_out(samples.shop())
+    answers = ["other MAC", "silent", *["other MAC"] * 5, "answers"]
+    monkeypatch.setattr(borders, "peer_of", AsyncMock(side_effect=answers))
+    peers, alarms = rig.participant.peers, []
+    for answer in answers:
+        assert await peers.ask() == {"edge": answer}
+        alarms.append(peers.known().get("edge") == "other MAC")
+    assert alarms == [False] * 5 + [True, True, False]
