@@ -40,6 +40,7 @@ class Sampler:
         self._sources = sources
         self._meters: dict[str, Meter] = {}
         self._followed: set[str] = set()
+        self._inherited: set[str] = set()  # they ran before this agent, and were not measured since
         self._finds = asyncio.Semaphore(PARALLEL_FINDS)
         self._watch: Mapping[str, Values] = {}
         self._watch_until = 0.0  # it outlasts its call, so that the next call finds the sources read
@@ -47,7 +48,7 @@ class Sampler:
 
     async def run(self) -> None:
         """Follow nodes as they come, start again and go, for ever; run it as a task."""
-        due = 0.0
+        due, self._inherited = 0.0, set(self._table.names())
         async with asyncio.TaskGroup() as group:
             while True:
                 for name in set(self._table.names()) - self._followed:
@@ -79,6 +80,9 @@ class Sampler:
                 return
             handle = await asyncio.to_thread(find, node.spec, *process)
         meter = self._meters[name] = Meter(node.spec, handle, lambda: self._watched(handle.network))
+        if name in self._inherited:
+            self._inherited.remove(name)
+            meter.lacked_processes()  # what the kernel has counted so far may be weeks old
         try:
             await meter.run(self._sources)
         finally:

@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -154,6 +155,28 @@ def test_the_limit_of_processes_is_told_when_it_was_met_anew(tmp_path: Path, tre
         told.append(meter.lacked_processes())
     assert told == [False, True, False, True]
     meter.cgroup.close()
+
+
+@pytest.mark.parametrize("before_the_agent", [True, False])
+async def test_what_a_node_was_refused_before_the_agent_started_is_no_news(
+    before_the_agent: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "pids.events").write_text("max 3\n")
+    handle, told = NodeHandle("n", "shop/app", 0, "", {"pids": tmp_path}), []
+
+    async def run(meter: Meter, _: object) -> None:
+        told.append(meter.lacked_processes())
+
+    monkeypatch.setattr("agents.metrics.sampler.find", lambda *_: handle)
+    monkeypatch.setattr("agents.metrics.sampler.LOOK_PAUSE", 0.001)
+    monkeypatch.setattr(Meter, "run", run)
+    table = Mock(names=Mock(return_value=["n"] if before_the_agent else []))
+    running = asyncio.create_task(Sampler(Mock(process=AsyncMock(return_value=(1, "c"))), table).run())
+    await asyncio.sleep(0)
+    table.names.return_value = ["n"]
+    await until(lambda: bool(told))
+    running.cancel()
+    assert told[0] is not before_the_agent
 
 
 def test_samples_are_summed_over_their_labels() -> None:
