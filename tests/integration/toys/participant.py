@@ -18,7 +18,7 @@ def census(snapshot: Snapshot) -> dict[str, dict[str, Any]]:
     return {f"census/{key}": {"nodes": len(snapshot.admitted(key))} for key in snapshot.networks}
 
 
-ROLE = Role(participates=True, named="one")
+ROLE = Role(participates=True, named="one", renews="itself")
 KIND = ParticipantKind("census", "the census", "$", census, ("admit", "retire"), ("network/", "node/"), required=False)
 
 
