@@ -258,7 +258,8 @@ OUR_TAG = 0x0D  # first byte of every cookie and group id of ours
 GENERATION_MASK = (1 << 16) - 1  # of a cookie
 COOKIE_KIND_MASK = ((1 << 16) - 1) << 48  # tag and kind
 COOKIE_OWNER_MASK = ((1 << 48) - 1) << 16  # tag, kind and owner; not the generation
-LEARNED_LIMIT = 65536  # entries that a switch learns under one cookie: of one service, in one table
+#: Entries that a switch learns under one cookie: of one service, in one table. Later connections only have their slot.
+LEARNED_LIMIT = 65536
 
 
 def crc_owner(name: str) -> int:

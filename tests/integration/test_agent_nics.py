@@ -26,7 +26,7 @@ from tests.integration.agent_support import (
     run,
     running_agent,
 )
-from tests.integration.agent_wire import ETHERTYPE_ALL, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Wire, node_socket, packed, udp
+from tests.integration.agent_wire import ETHERTYPE_ALL, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Wire, node_socket, udp
 from tests.unit.rdmp.lldp_frames import frame, switch_port, tlv
 from tests.waiting import PATIENCE, until
 
@@ -34,7 +34,6 @@ pytest_plugins = ["tests.integration.agent_fixtures"]
 
 REMOTE, REMOTE6, PORT = "172.16.30.2", "2001:db8::30:2", 5353
 NODE = "shop-app-3"
-NODE_MAC = packed("02:00:ac:10:14:03")
 
 
 @pytest.fixture

@@ -64,7 +64,6 @@ ALIVE_IDLE = 12
 SETTLING = 1
 #: Marks in table 25: packets of a connection passed after the slots moved; its port's next SYN was dropped.
 ALIVE, DROPPED = GENERATION_MASK + 1, 2 * (GENERATION_MASK + 1)
-#: Learned entries of one service in one switch; later connections stay at their slot only.
 REMEMBERED_SLOTS = 65536
 REMEMBERED_SERVICES = 1024
 #: The meters of first packets, by the id of the network, and what each lets pass: in a second, and at once.

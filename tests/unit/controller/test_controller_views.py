@@ -29,8 +29,6 @@ from rdmp.rpc import RpcError
 from tests.unit.controller import samples
 from tests.unit.controller.fake_switch import FakeSwitch
 
-Json = dict[str, Any]
-
 
 class World:
     """Two switches in memory with the tables of the shop."""
@@ -147,9 +145,7 @@ async def test_the_fabric_names_switches_links_hosts_and_nodes(world: World, mon
     by_number = {port["port"]: port for port in sw1["ports"]}
     assert by_number[1]["wrongCable"] == "sw1:1 is cabled to sw2:1; the inventory says host h1 eth0"
     assert by_number[201]["attached"] == {"kind": "border", "name": "edge", "at": ""}
-    assert report["links"] == [
-        {"a": {"switch": "sw1", "port": 101}, "b": {"switch": "sw2", "port": 101}, "up": False}
-    ]
+    assert report["links"] == [{"a": {"switch": "sw1", "port": 101}, "b": {"switch": "sw2", "port": 101}, "up": False}]
     assert [node["node"] for node in report["hosts"]["h1"]["nodes"]] == ["shop-app-1", "shop-lb-1"]
     assert report["networks"]["shop/app"]["vlan"] == 120
 
