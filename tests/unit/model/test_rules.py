@@ -46,7 +46,7 @@ def test_the_vlan_of_an_openflow_agent_is_no_networks() -> None:
 
 
 def test_without_an_inventory_nothing_can_be_placed() -> None:
-    assert "setInventory" in faults(shop(), snapshot({}))["$"]
+    assert "odysseyctl inventory apply" in faults(shop(), snapshot({}))["$"]
 
 
 Change = Callable[[Json], Any]
