@@ -305,7 +305,8 @@ def _restarted(sight: Sight, nodes: Iterable[Json]) -> Iterator[Alarm]:
         if last and sight.now - _seconds(last["when"]) < RESTART_SECONDS and not sight.trouble(node):
             what = " ended and was started again" if last.get("ended") else ""  # a child's end need not be its own
             text = f"{name}{what}: {shortened(last['reason'])}"
-            remedy = f"odysseyctl logs {name}; odysseyctl events --topic 'node.>' tells how often"
+            often = "; odysseyctl events --topic 'node.>' tells how often" if what else ""
+            remedy = f"odysseyctl logs {name}{often}"
             yield Alarm(Severity.MINOR, f"node/{name}", text, remedy, _seconds(last["when"]))
 
 
