@@ -65,6 +65,7 @@ class Restoration:
             text = f"the store is restored: {self.mark['reason']}; all goes on as it is, and nothing is repaired"
             stale = [key for key in self._view.documents if key.startswith(("node/", "network/"))]
             stale += [f"tx/{record.id}" for record in self._view.unfinished()]
+            stale += [f"{kind}/{host}" for host in self._hub.connected("agent") for kind in ("journal", "strays")]
             if controllers := self._hub.connected(CONTROLLER):
                 stale += [CONTROLLER, *(f"{CONTROLLER}/{name}" for name in controllers)]
             yield Alarm(Severity.CRITICAL, "store/restored", text, REMEDY, affects=tuple(stale))
