@@ -38,8 +38,11 @@ class Peers:
         self._asking = asyncio.Lock()  # two would count each other's answers
 
     async def ask(self) -> dict[str, Peer]:
-        """Ask now; returns the answers by border."""
+        """Ask now, or join a round under way: two in turn outlast the patience of `doctor`.  Returns by border."""
+        joins = self._asking.locked()
         async with self._asking:
+            if joins:
+                return {name: answer for name, (_, answer) in self._last.items()}
             inventory = self._switches.target.intent.inventory
             if inventory is None or not self._leads():
                 self._last, self._suspected = {}, {}
