@@ -136,6 +136,10 @@ class HostDriver(ABC):
         """
 
     @abstractmethod
+    async def police(self, node: str) -> str | None:
+        """Hold a node to the host's rate of new connections; tells if it has met that since the call before."""
+
+    @abstractmethod
     async def ended(self, node: str) -> str | None:
         """Tell how the node's process ended, None while it runs or is being restarted."""
 

@@ -24,6 +24,7 @@ _BUSY = "Address already in use"
 CARRIER_TRIES = 10
 CARRIER_PAUSE = 0.05  # seconds
 _NO_CARRIER = ("Carrier for nexthop device is down", "Nexthop device is not up")  # net/ipv4/nexthop.c
+_PACKAGES = {"ip": "iproute2", "unshare": "util-linux", "nft": "nftables"}
 _IPV6_CONF = Path("/proc/sys/net/ipv6/conf")  # of the namespace of the thread that looks
 
 
@@ -139,7 +140,7 @@ class Network:
 async def kernel_refuses(batch: str) -> str | None:
     """Return why lines of `ip` fail in a network namespace of their own, None if they do not. Raises NetworkError."""
     try:
-        await _run(["unshare", "--net", "ip", "-batch", "-"], batch, None)
+        await run_program(["unshare", "--net", "ip", "-batch", "-"], batch, None)
     except _BatchError as error:
         return error.why
     return None
@@ -220,10 +221,12 @@ class _BatchError(NetworkError):
 
 async def _ip(arguments: list[str], batch: str | None, namespace: Namespace | None, *, enter: bool = True) -> str:
     """Run `ip`; inside `namespace` if `enter`, else here with the namespace's descriptor open for it."""
-    return await _run(["ip", *arguments], batch, namespace, enter=enter)
+    return await run_program(["ip", *arguments], batch, namespace, enter=enter)
 
 
-async def _run(command: list[str], batch: str | None, namespace: Namespace | None, *, enter: bool = True) -> str:
+async def run_program(command: list[str], batch: str | None, namespace: Namespace | None, *, enter: bool = True) -> str:
+    """Return what a program prints that gets `batch` as its input; `namespace` as for `_ip`. Raises NetworkError."""
+
     def run() -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             command,
@@ -241,7 +244,7 @@ async def _run(command: list[str], batch: str | None, namespace: Namespace | Non
         else:
             done = await in_thread(run)
     except FileNotFoundError as error:
-        raise NetworkError(f"the program {command[0]} is missing; install iproute2 and util-linux") from error
+        raise NetworkError(f"the program {command[0]} is missing; install {_PACKAGES[command[0]]}") from error
     except OSError as error:  # no memory, no process, no descriptor at the moment
         raise NetworkError(f"the program {command[0]} cannot be started: {error}") from error
     except subprocess.TimeoutExpired as error:
@@ -255,7 +258,7 @@ async def _run(command: list[str], batch: str | None, namespace: Namespace | Non
 
 def _failed(command: Sequence[str], batch: str | None, line: int) -> str:
     lines = (batch or "").splitlines()
-    return f"ip {lines[line - 1]}" if batch and 0 < line <= len(lines) else " ".join(command)
+    return f"ip {lines[line - 1]}" if "ip" in command and 0 < line <= len(lines) else " ".join(command)
 
 
 def _failed_line(stderr: str) -> int:

@@ -129,10 +129,19 @@ class Restorer:
                     self._publish("node.failed", {"node": name, "host": self._host, "reason": error.reason})
                 return
             self._saw(name, Seen(healthy=probe.ok, faults=() if probe.ok else (probe.answer,)))
+            await self._police(name)
         if actions:
             self._table.knows_nothing(name)
             _log.warning("node %s was brought back: %s", name, "; ".join(actions))
             self._publish("node.restored", {"node": name, "host": self._host, "actions": list(actions)})
+
+    async def _police(self, name: str) -> None:
+        try:
+            told = await self._driver.police(name)
+        except NodeError as error:  # no reason to replace a node that serves
+            told = f"its connections have no rate: {error.reason}"
+        if told is not None:
+            self._table.befell(name, Mishap.now(told))
 
     def _saw(self, name: str, seen: Seen) -> None:
         self._table.saw(name, seen, asyncio.get_running_loop().time())

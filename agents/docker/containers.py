@@ -66,6 +66,7 @@ class Policy:
 
     capabilities: tuple[str, ...] = DEFAULT_CAPABILITIES
     pids: int = 512
+    connections_per_second: int | None = None
     log_size: str = "10m"
     log_files: int = 3
     docker_stats: bool = True

@@ -47,6 +47,7 @@ from agents.namespace import Namespace, in_thread
 from agents.network import Network, host_addresses
 from agents.nics import NicWatch
 from agents.plugs import Plugs
+from agents.policer import police
 from agents.secrets import Secrets
 from agents.spec import NodeSpec, Phase
 
@@ -84,6 +85,7 @@ class DockerDriver(HostDriver):
         self._network = Network(owner.alias)
         self._files = NodeFiles(state_dir / "nodes")
         policy = policy or Policy()
+        self._rate = policy.connections_per_second
         self._sandboxes = Sandboxes(engine, owner, stats=policy.docker_stats)
         self._plugs = Plugs(self._network, self._vlans_in_use)
         self._nics = NicWatch(self._network.host_nics, self._nics_changed)
@@ -177,13 +179,24 @@ class DockerDriver(HostDriver):
             )
         if claim is not None:
             await self._containers.mend(spec, tx, None)
+            await self.police(spec.node)
             return (await self.nodes())[spec.node]
         workload, sandbox = await self._containers.create(spec, tx)
+        await self.police(spec.node)
         return NodeFacts("running", workload, sandbox, spec.image_id, tx)
 
     @as_node_errors
     async def keep(self, spec: NodeSpec, tx: str, phase: Phase) -> Sequence[str]:
         return await self._containers.mend(spec, tx, phase)
+
+    @as_node_errors
+    async def police(self, node: str) -> str | None:
+        if self._rate is None or (namespace := self._plugs.open_namespace(node)) is None:
+            return None
+        with namespace:
+            if not await police(namespace, self._rate):
+                return None
+        return f"new connections had to wait: its host allows {self._rate} ([workload] connections_per_second)"
 
     @as_node_errors
     async def prefer(self, avoid: Sequence[str]) -> Mapping[str, str]:

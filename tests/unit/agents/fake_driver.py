@@ -115,6 +115,9 @@ class FakeDriver(HostDriver):
         self.standing.setdefault(spec.node, NodeFacts("running", "c", "s", "sha256:1", tx))
         return self.mends.pop(spec.node, [])
 
+    async def police(self, node: str) -> str | None:
+        return None
+
     async def ended(self, node: str) -> str | None:
         return None if node in self.standing else "its container has gone"
 

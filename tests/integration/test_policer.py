@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The rate of new connections, in a network namespace of the real kernel."""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from agents.namespace import Namespace
+from agents.policer import police
+
+_NODE = """
+ip link add fab0 type veth peer name switch; ip address add 192.0.2.1/24 dev fab0
+for link in lo switch fab0; do ip link set $link arp off up; done
+echo ready; cat
+"""
+TRIES = 400
+
+
+@pytest.fixture
+def node() -> Iterator[Namespace]:
+    if os.geteuid() != 0:
+        pytest.skip("needs root")
+    command = ["unshare", "--net", "sh", "-ec", _NODE]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout is not None and holder.stdout.readline() == b"ready\n"
+        with Namespace(os.open(f"/proc/{holder.pid}/ns/net", os.O_RDONLY)) as namespace:
+            yield namespace
+
+
+def dial(address: str = "192.0.2.2") -> None:
+    for _ in range(TRIES):
+        with socket.socket() as client:
+            client.setblocking(False)
+            client.connect_ex((address, 80))
+
+
+async def test_what_is_beyond_the_rate_is_dropped_and_told_once(node: Namespace) -> None:
+    assert await police(node, 5) == 0
+    await node.run(dial)
+    assert TRIES / 2 < await police(node, 5) < TRIES
+    assert await police(node, 5) == 0
+
+
+async def test_health_checks_inside_the_node_do_not_count(node: Namespace) -> None:
+    await police(node, 5)
+    await node.run(lambda: dial("192.0.2.1"))
+    assert await police(node, 5) == 0
+
+
+async def test_another_rate_holds_for_a_node_that_runs(node: Namespace) -> None:
+    await police(node, 5)
+    await police(node, 2 * TRIES)
+    await node.run(dial)
+    assert await police(node, 2 * TRIES) == 0
