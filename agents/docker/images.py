@@ -118,6 +118,8 @@ class Images:
             match method:
                 case "image_fetch":
                     return {"image": await self._fetch(params, tell)}
+                case "image_pull":
+                    return {"image": await self._pull_anew(params["reference"], params.get("login"), tell)}
                 case "image_load":
                     return await self._take(params)
                 case "image_list":
@@ -209,6 +211,17 @@ class Images:
             if (advice := login_advice(str(error), login)) is None:
                 raise
             raise NodeError(f"{error}; {advice}") from error
+
+    async def _pull_anew(self, reference: str, login: Mapping[str, str] | None, tell: Tell) -> str:
+        """Get what the registry has under a tag now, and return its id. What the tag means here, odysseyd says."""
+        async with self._locks.setdefault(reference, asyncio.Lock()):
+            if (before := await self._engine.image(reference)) is not None:
+                await self._keep(before["Id"])
+            await self._pull(reference, login, tell)
+            image = str((await self._arrived(reference, {}))["image"])
+            await self._keep(image)
+            await (self._untag(reference) if before is None else self._tag(before["Id"], reference))
+            return image
 
     async def _take(self, params: Mapping[str, Any]) -> Mapping[str, Any]:
         """Take a part of what `docker save` wrote; after the last one, tell which images were in it."""

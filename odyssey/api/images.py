@@ -19,7 +19,7 @@ from rdmp.rpc import RpcError
 
 
 class Images:
-    """Answers `image.list`, `image.load`, `image.remove` and `image.prune`."""
+    """Answers `image.list`, `image.load`, `image.pull`, `image.remove` and `image.prune`."""
 
     def __init__(self, view: StateView, questions: Questions, store: Store, engine: Engine) -> None:
         self._engine = engine
@@ -65,6 +65,13 @@ class Images:
         The answer names the `host`, for the parts that follow; after the last one it tells the `images`.
         """
         return await self._store.load(asked.params, partial(self._keep, asked))
+
+    @answers("image.pull", effect="changes")
+    async def pull(self, asked: Asked) -> Answer:
+        """Let the tag `reference` mean what its registry has now; tells that `image`, and the `hosts` that got it."""
+        reference = asked.params["reference"]
+        await asked.progress({"text": f"pulling {reference}"})
+        return await self._store.pull(reference, asked.params.get("hosts", ()), partial(self._keep, asked))
 
     async def _keep(self, asked: Asked, names: Mapping[str, str | None]) -> None:
         """Store which ids names mean; None forgets one. Raises RpcError."""

@@ -303,7 +303,7 @@ class Engine:
 
     async def _reach(self, work: Work, planned: Plan) -> tuple[Plan, End]:
         """Carry out a plan; where hosts or standby nodes keep it from going on, go on by another one without them."""
-        end = await self._steps(work, planned)
+        planned, end = await self._attempt(work, planned)
         for _ in range(int(self._limits.replans)):
             if not end.avoid.keys() - work.avoid.keys():
                 break
@@ -313,8 +313,16 @@ class Engine:
                 _, planned, _ = await self._begin(work)
             except RpcError as refused:
                 return planned, end.without_a_way(refused)
-            end = await self._steps(work, planned)
+            planned, end = await self._attempt(work, planned)
         return planned, end
+
+    async def _attempt(self, work: Work, planned: Plan) -> tuple[Plan, End]:
+        """Carry out a plan; it is made anew after a pull, so that revisions and nodes keep the image by its id."""
+        if (pull := planned.pull()) is not None:
+            if (end := await self._steps(work, pull)).state != "done":
+                return planned, end
+            _, planned, _ = await self._begin(work)
+        return planned, await self._steps(work, planned)
 
     async def _undo(self, work: Work, goal: Goal | None) -> Mapping[str, Any] | None:
         """Lead back by compensating transactions; tells what failed, None if nothing did."""

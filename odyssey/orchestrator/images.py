@@ -32,6 +32,8 @@ LIST_SECONDS = 15.0
 """How long a host may take to tell its images: its engine measures those that it has not measured yet."""
 SOURCES = 16
 """Hosts that one host is told of."""
+WITNESSES = 2
+"""Hosts that ask a registry what a tag means: one that was broken into cannot choose alone."""
 Told = Callable[[str, Mapping[str, Any]], None]
 """Hears of a host how far it has come: `from`, and the bytes that are `done` of `size`."""
 Keep = Callable[[Mapping[str, str]], Awaitable[None]]
@@ -133,7 +135,7 @@ class Images:
         """
         if part["last"] and "names" not in part:
             raise RpcError("invalid", "the last part does not tell the `names` in the file; upgrade odysseyctl")
-        host = part.get("host") or await self._roomiest()
+        host = part.get("host") or (await self._by_room())[0]
         params = {name: value for name, value in part.items() if name not in ("host", "names")}
         answer = await self._questions.ask(host, "image_load", params, FETCH_SECONDS)
         if not part["last"]:
@@ -147,13 +149,41 @@ class Images:
             self._hub.announce("image.loaded", {"host": host, **one})
         return {"host": host, "images": images}
 
+    async def pull(self, reference: str, hosts: Collection[str], keep: Keep) -> Mapping[str, Any]:
+        """Let a tag mean what its registry has now, if `hosts`, or else those with the most room, all get the same.
+
+        Raises RpcError.
+        """
+        if has_digest(reference) or registry_of(reference) is None:
+            raise RpcError("invalid", f"{reference} is no tag with its registry, such as docker.io/library/nginx:1")
+        params = {"reference": reference, **self._login(reference)}
+
+        async def get(host: str) -> str:
+            try:
+                answer = await self._questions.ask(host, "image_pull", params, FETCH_SECONDS, lambda _: None)
+            except RpcError as error:
+                why = "its agent is of an earlier release" if error.code == "unknown_method" else error.message
+                raise RpcError("failed", f"{host}: {why}; no name has changed (--host chooses who pulls)") from error
+            return str(answer["image"])
+
+        got = await each(hosts or (await self._by_room())[:WITNESSES], get)
+        image, *others = set(got.values())
+        if others:
+            said = ", ".join(f"{host} got {its}" for host, its in got.items())
+            raise RpcError("failed", f"{said}; no name has changed. Repeat it, or say with --host whom you trust")
+        await keep({familiar(reference): image})
+        await self._name(image, reference, self._questions.agents())
+        for host in got:
+            self._hub.announce("image.loaded", {"host": host, "image": image, "references": [reference]})
+        return {"reference": reference, "image": image, "hosts": list(got)}
+
     async def _name(self, image: str, reference: str, hosts: Collection[str]) -> None:
         """Let a reference mean an image on hosts that may not have it yet."""
         params = {"image": image, "reference": reference}
         await each(hosts, lambda host: self._questions.try_ask(host, "image_name", params))
 
-    async def _roomiest(self) -> str:
-        """The host with the most room for images, of those that hand them to others if there are any."""
+    async def _by_room(self) -> list[str]:
+        """The hosts, first those that hand images to others, and of those the one with the most room for them."""
         agents = self._questions.agents()
         told = await each(agents, lambda host: self._questions.try_ask(host, "image_list", {}, LIST_SECONDS))
         free = {host: answer["disk"]["free"] for host, answer in told.items() if answer is not None}
@@ -161,7 +191,7 @@ class Images:
             raise RpcError("refused", "no host is connected that takes images; odysseyctl host ls")
         held = await self._questions.holdings(Needs(), free)
         sharing = [host for host in free if host in held and held[host].exchange]
-        return max(sharing or free, key=free.__getitem__)
+        return sorted(free, key=lambda host: (host not in sharing, -free[host]))
 
     # Keeping house
 

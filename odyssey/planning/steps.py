@@ -9,6 +9,7 @@ from typing import Any
 
 from odyssey.model.naming import pool_document
 from odyssey.model.places import called
+from odyssey.model.references import has_digest
 from odyssey.model.snapshot import WISHES
 from schemas import Fault, mark
 
@@ -332,6 +333,12 @@ class Plan:
             if not isinstance(step, FetchStep):
                 break
         return None
+
+    def pull(self) -> Plan | None:
+        """The first step alone, where only that finds out which id the name of an image means."""
+        images = self.steps[0].images if self.steps and isinstance(self.steps[0], FetchStep) else ()
+        unknown = any(one.id is None and not has_digest(one.image) for one in images)
+        return replace(self, steps=self.steps[:1]) if unknown else None
 
     def document_changes(self, participant: str) -> dict[str, Mapping[str, Any] | None]:
         """The documents of the controller or NETCONF as the whole plan changes them, for `compile`; None deletes."""

@@ -303,3 +303,20 @@ async def test_a_registry_is_asked_with_the_password_of_its_secret(stores: tuple
             else:
                 with pytest.raises(NodeError, match="unauthorized"):
                     await lacks.ask("image_fetch", reference=reference, login=login)
+
+
+async def test_a_tag_is_pulled_anew_and_means_here_what_it_meant(stores: tuple[Store, Store], tmp_path: Path) -> None:
+    has, _ = stores
+    secret = tmp_path / "h1/secrets/_cluster/example"
+    secret.parent.mkdir(parents=True)
+    secret.write_text("let me in")
+    secret.chmod(0o600)
+    with registry(tmp_path) as name:
+        reference, login = f"{name}/web:1", {"user": "odyssey", "secret": "example"}
+        pushed, own = has.identity(WEB), {"username": "odyssey", "password": "let me in"}
+        has.client.tag(pushed, f"{name}/web", "1")
+        await until(lambda: "error" not in has.client.push(reference, auth_config=own))
+        has.client.import_image_from_data(bytes(1024), f"{name}/web", "1")
+        old = has.identity(reference)
+        assert (await has.ask("image_pull", reference=reference, login=login))["image"] == pushed
+        assert has.identity(reference) == old != pushed

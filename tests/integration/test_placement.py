@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -206,3 +207,52 @@ async def test_a_host_is_believed_only_in_what_the_loaded_file_says(
     await apply(orchestra, 1)
     await orchestra.ask("image.prune")
     assert await stored()
+
+
+TAG, NEWER = "registry.example.org/app:1", "sha256:" + "0" * 64
+
+
+def behind_a_registry(orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
+    """Let hosts have only the images that they get; returns by host what the registry gives it, to be changed."""
+    gives = dict.fromkeys(HOSTS, IMAGE)
+
+    async def call(host: str, has: dict[str, str], method: str, params: Mapping[str, Any], progress: Any) -> Any:
+        if method == "holdings":
+            return {"images": {name: has.get(name) or None for name in params["images"]}, "exchange": f"{host}:7422"}
+        if method == "image_list":
+            return {"images": {}, "disk": {"path": "/", "free": 1, "size": 2}}
+        if method == "image_name":
+            has[TAG] = has.get(params["image"], "")
+            return {}
+        if method not in ("image_fetch", "image_pull"):
+            return await Recorder.call(orchestra.members[host], method, params, progress)
+        image = params.get("image", gives[host])
+        has.update({image: image, **({TAG: image} if method == "image_fetch" else {})})
+        return {"image": image}
+
+    for host in HOSTS:
+        monkeypatch.setattr(orchestra.members[host], "call", partial(call, host, {}))
+    return gives
+
+
+async def test_a_tag_that_is_pulled_anew_is_an_update(orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def running() -> list[str]:
+        return [one["imageId"] for one in (await orchestra.ask("state.get", prefix="node/"))["documents"].values()]
+
+    gives = behind_a_registry(orchestra, monkeypatch)
+    await apply(orchestra, 1, image=TAG)
+    assert await running() == [IMAGE]
+    gives |= dict.fromkeys(HOSTS, NEWER)
+    assert (await orchestra.ask("image.pull", reference=TAG))["image"] == NEWER
+    await orchestra.serve("addPlatform", "again", {"document": platform({"app": network(30, count=1, image=TAG)})})
+    assert NEWER in await running()
+
+
+async def test_one_host_cannot_choose_what_is_pulled(orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch) -> None:
+    behind_a_registry(orchestra, monkeypatch)["h1"] = NEWER
+    with pytest.raises(RpcError, match=f"h1 got {NEWER}, h2 got {IMAGE}; no name has changed"):
+        await orchestra.ask("image.pull", reference=TAG)
+    with pytest.raises(RpcError, match="is no tag with its registry"):
+        await orchestra.ask("image.pull", reference="app:1")
+    assert not (await orchestra.ask("state.get", prefix="image/"))["documents"]
+    assert (await orchestra.ask("image.pull", reference=TAG, hosts=["h2"]))["image"] == IMAGE

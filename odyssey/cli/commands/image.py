@@ -97,6 +97,21 @@ def _rest(file: BinaryIO) -> int | None:
     return rest
 
 
+@image.command()
+@click.argument("tag", shell_complete=known_names("image"))
+@click.option("--host", "hosts", multiple=True, shell_complete=known_names("host"),
+              help="Who pulls; may be repeated (default: the two with the most room).")  # fmt: skip
+def pull(app: App, /, tag: str, hosts: tuple[str, ...]) -> None:
+    """Get what the registry has under TAG now, such as docker.io/library/nginx:1.
+
+    From now on TAG means this image, whatever a host has under it. Networks keep theirs until `platform apply`.
+    """
+    answer = app.answer("image.pull", {"reference": tag, "hosts": list(hosts) or None}, LOAD_SECONDS)
+    short = answer["image"].removeprefix("sha256:")[:_SHORT]
+    app.out.line(f"{tag} means {short} now, as pulled by {', '.join(answer['hosts'])}")
+    app.out.note("odysseyctl platform apply updates the networks that run another image under this name")
+
+
 @image.command("ls")
 def list_images(app: App) -> None:
     """List the images of all connected hosts, with the networks whose revisions name them."""
