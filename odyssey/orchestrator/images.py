@@ -7,6 +7,7 @@ Agents hand images to each other; here it is only said who has what. Whoever has
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import random
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
@@ -196,11 +197,28 @@ class Images:
     # Keeping house
 
     async def run(self, halt: Halt) -> None:
-        """Have hosts remove what nobody needs, for ever, when their disks are too full."""
+        """For ever: have hosts with full disks remove what nobody needs, and keep on two hosts what nodes run."""
         while True:
             await asyncio.sleep(TIDY_SECONDS)
             if not halt.why():
                 await self.tidy(everything=False)
+                await self._replicate()
+
+    async def _replicate(self) -> None:
+        """Copy to a second host each image of a node that only one has: the repair after its loss needs that very id.
+
+        A loaded image is in no registry, and a tag may have moved there.
+        """
+        running = frozenset(node.image_id for node in self._view.state().nodes.values() if node.image_id)
+        held = await self._questions.holdings(Needs(images=running))
+        for image in sorted(running) if len(held) > 1 else ():
+            holders = [host for host, its in held.items() if image in its.images]
+            if len(holders) != 1 or not held[holders[0]].exchange:
+                continue
+            with contextlib.suppress(RpcError):  # no engine answers, which has an alarm of its own
+                others = [host for host in await self._by_room() if host not in holders]
+                for host, why in (await self.bring(Fetch(other, image, None) for other in others[:1])).items():
+                    _log.warning("only %s has image %s, and %s could not get it: %s", holders[0], image, host, why)
 
     async def tidy(self, *, everything: bool, hosts: Collection[str] | None = None) -> list[Mapping[str, Any]]:
         """Have hosts remove images that nobody needs; returns those that went, each with its `host`."""

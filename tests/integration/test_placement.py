@@ -15,6 +15,7 @@ import pytest
 from rdmp.rpc import RpcError
 from tests.integration.orchestra import HOSTS, IMAGE, INVENTORY, Orchestra, Recorder
 from tests.unit.planning.worlds import network, opening, platform
+from tests.waiting import PATIENCE
 
 MISSING = "secret token: /etc/odyssey/secrets/shop/token is missing"
 SECRET = {"secrets": {"token": "/run/secrets/token"}}
@@ -256,3 +257,17 @@ async def test_one_host_cannot_choose_what_is_pulled(orchestra: Orchestra, monke
         await orchestra.ask("image.pull", reference="app:1")
     assert not (await orchestra.ask("state.get", prefix="image/"))["documents"]
     assert (await orchestra.ask("image.pull", reference=TAG, hosts=["h2"]))["image"] == IMAGE
+
+
+async def test_the_image_of_a_single_node_outlives_its_host(
+    orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    behind_a_registry(orchestra, monkeypatch)
+    assert await apply(orchestra, 1, image=TAG) == {"shop-app-1": "h1"}
+    monkeypatch.setattr("odyssey.orchestrator.images.TIDY_SECONDS", 0.1)
+    await orchestra.stop()
+    await orchestra.start()
+    async with asyncio.timeout(PATIENCE):
+        others = orchestra.members["h2"], orchestra.members["h3"]
+        while not any([(await one.call("holdings", {"images": [IMAGE]}, None))["images"][IMAGE] for one in others]):
+            await asyncio.sleep(0.05)
