@@ -49,6 +49,8 @@ class OrchestratorLimits:
     """How long a transaction waits for a controller that leads, and a new leader may take to fill the switches."""
     scaling_events: int = 20
     """Scaling events a second that one publisher may send for one network."""
+    participant_events: int = 120
+    """Events a minute that one agent, odyssey-names or odyssey-netconf may tell in the long run."""
     events_kept: int = 100_000
     """Events that the log keeps."""
     events_max_age: float = 30 * 86400.0

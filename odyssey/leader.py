@@ -27,6 +27,7 @@ from odyssey.api.names import Names
 from odyssey.api.orchestrators import Orchestrators
 from odyssey.api.people import People
 from odyssey.api.pools import Enrolment, Pools
+from odyssey.api.publishing import EventRate
 from odyssey.api.queries import Queries
 from odyssey.api.renewals import Renewals
 from odyssey.api.roles import AccessRole, roles_from_documents
@@ -147,7 +148,8 @@ class Leader:
     def _wire_hub(self) -> None:
         config, view = self.config, self.view
         self.scaling = ScalingEvents(view, self.roles, config.limits.scaling_events)
-        self.api = Api(view, self.roles, self.scaling, self.halt, self.audit.recorder)
+        rate = EventRate(config.limits.participant_events)
+        self.api = Api(view, self.roles, self.scaling, self.halt, self.audit.recorder, rate)
         identity = Identity(config.cluster, "orchestrator", config.name)
         self.hub = Hub(identity, self.decisions, self.events, self.api, self.epoch, view.incarnation, config.rdmp)
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import logging
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
@@ -13,7 +14,7 @@ from typing import Any
 from odyssey.api.accounting import carry_out, is_question, named
 from odyssey.api.inside import Inside
 from odyssey.api.method import Answer, Asked, Method, Params, Progress, Rpc, Scope, answers, methods_of
-from odyssey.api.publishing import misuse
+from odyssey.api.publishing import EventRate, misuse
 from odyssey.api.roles import (
     AccessRole,
     Forbidden,
@@ -123,8 +124,10 @@ class Api(RpcHandler):
     """
 
     def __init__(
-        self, view: StateView, roles: tuple[AccessRole, ...], scaling: ScalingEvents, halt: Halt, recorder: Recorder
-    ) -> None:
+        self, view: StateView, roles: tuple[AccessRole, ...], scaling: ScalingEvents, halt: Halt, recorder: Recorder,
+        rate: EventRate,
+    ) -> None:  # fmt: skip
+        self._rate = rate
         self._recorder = recorder
         self._halt = halt
         self._scaling = scaling
@@ -157,6 +160,7 @@ class Api(RpcHandler):
             raise RpcError("forbidden", reason)
         elif not allowed(peer, Permission(f"publish:{topic}"), self._roles):
             return False
+        self._rate.charge(peer, data, time.monotonic())
         if peer.role == "user":  # programs publish too often for a log that is never trimmed
             self._recorder.done(peer.subject, peer.address, peer.groups, f"publish:{topic}")
         return True

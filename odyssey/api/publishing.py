@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Of what a participant may tell: itself, and what is its own. Values in, a verdict out."""
+"""Of what a participant may tell: itself, and what is its own; and how much. No clock."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from odyssey.api.roles import Subject
+from rdmp.ratelimit import RateLimiter
+from rdmp.rpc import RpcError
 
 DECIDED = frozenset({
     "node.admitted", "node.standby", "node.withdrawn", "node.retired", "node.weighed", "node.fenced", "node.released",
@@ -15,6 +18,31 @@ DECIDED = frozenset({
 """Topics of decisions among those that participants may publish: only the orchestrator tells of these."""
 _SELF = {"agent": "host", "controller": "controller"}
 """Where the data of a participant's event name the participant."""
+BURST_MINUTES = 20
+"""A participant may tell at once what it may tell in so many minutes."""
+EVENT_BYTES = 2048
+"""So much of a large event counts as one event."""
+_RATED = ("agent", "names", "netconf")
+"""Not the controller: it speaks for all switches, and the event that wakes a network must not wait."""
+_RATES_KEPT = 10_000
+
+
+class EventRate:
+    """Keeps one participant from pushing the cluster's history out of the log before anybody has read it."""
+
+    def __init__(self, per_minute: int) -> None:
+        self._per_minute = per_minute
+        self._rates = RateLimiter(BURST_MINUTES * per_minute, per_minute, _RATES_KEPT)
+
+    def charge(self, publisher: Subject, data: Mapping[str, Any], now: float) -> None:
+        """Count an event at `now` (s, monotonic). Raises RpcError `overloaded`: its publisher sends it again later."""
+        if publisher.role not in _RATED:
+            return
+        who = f"{publisher.role}/{publisher.name}"
+        if self._rates.wait(who, now):
+            text = f"{who} tells more than {self._per_minute} events a minute ([limits] participant_events)"
+            raise RpcError("overloaded", text)
+        self._rates.charge(who, now, len(json.dumps(data)) // EVENT_BYTES)
 
 
 def misuse(

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from odyssey.api.publishing import misuse
+from odyssey.api.publishing import BURST_MINUTES, EVENT_BYTES, EventRate, misuse
+from rdmp.rpc import RpcError
 from rdmp.tls import Identity
 
 HOSTS = {"shop-app-1": "h1", "shop-app-2": "h2"}
@@ -36,3 +37,16 @@ def test_of_what_a_participant_tells(
 ) -> None:
     found = misuse(Identity("lab", role, name), topic, data, HOSTS.get)
     assert found is None if reason is None else found is not None and reason in found
+
+
+@pytest.mark.parametrize(("size", "taken"), [(0, BURST_MINUTES), (9 * EVENT_BYTES, BURST_MINUTES // 10)])
+def test_a_flood_of_events_waits_and_keeps_nobody_else_waiting(size: int, taken: int) -> None:
+    rate, flooding, data = EventRate(1), Identity("lab", "agent", "h1"), {"reason": "x" * size}
+    for _ in range(taken):
+        rate.charge(flooding, data, 0)
+    with pytest.raises(RpcError, match="participant_events"):
+        rate.charge(flooding, data, 0)
+    rate.charge(Identity("lab", "agent", "h2"), data, 0)
+    rate.charge(flooding, data, 61)
+    for _ in range(2 * taken):
+        rate.charge(Identity("lab", "controller", "controller"), data, 0)
