@@ -163,8 +163,8 @@ class Images:
             try:
                 answer = await self._questions.ask(host, "image_pull", params, FETCH_SECONDS, lambda _: None)
             except RpcError as error:
-                why = "its agent is of an earlier release" if error.code == "unknown_method" else error.message
-                raise RpcError("failed", f"{host}: {why}; no name has changed (--host chooses who pulls)") from error
+                why = f"{host} runs an earlier release" if error.code == "unknown_method" else error.message
+                raise RpcError("failed", f"{why}; no name has changed (--host chooses who pulls)") from error
             return str(answer["image"])
 
         got = await each(hosts or (await self._by_room())[:WITNESSES], get)
