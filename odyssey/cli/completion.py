@@ -50,6 +50,7 @@ def _names(context: click.Context, kinds: Iterable[str]) -> list[str]:
 
 
 def _documents(prefix: str) -> Callable[[Ask], Iterable[str]]:
+    """Only for small documents: two that people have written may be more than a message takes."""
     return lambda ask: (key.removeprefix(prefix) for key in ask("state.get", {"prefix": prefix})["documents"])
 
 
@@ -59,7 +60,7 @@ def _inventory(ask: Ask) -> Mapping[str, Any]:
 
 
 _KINDS: Mapping[str, Callable[[Ask], Iterable[str]]] = {
-    "platform": _documents("platform/"),
+    "platform": lambda ask: (one["platform"] for one in ask("platform.list", {})["platforms"]),
     "network": _documents("network/"),
     "node": _documents("node/"),
     "host": lambda ask: (*_inventory(ask).get("hosts", {}), *_documents("machine/")(ask)),

@@ -17,7 +17,7 @@ from odyssey.cli.program import program
 from tests.unit.cli.fake import Call, FakeDaemon
 
 DOCUMENTS: dict[str, Any] = {
-    "platform/shop": {}, "platform/blog": {}, "network/shop/app": {}, "network/shop/db": {}, "network/blog/web": {},
+    "network/shop/app": {}, "network/shop/db": {}, "network/blog/web": {},
     "node/shop-app-1": {}, "node/shop-app-2": {}, "node/blog-web-1": {},
 }  # fmt: skip
 INVENTORY = {
@@ -33,6 +33,7 @@ def documents(call: Call) -> dict[str, Any]:
 def knowing(daemon: FakeDaemon) -> FakeDaemon:
     daemon.answers |= {
         "state.get": documents, "inventory.show": {"document": INVENTORY},
+        "platform.list": {"platforms": [{"platform": "shop"}, {"platform": "blog"}]},
         "tx.list": {"transactions": [{"id": "ctl-1.1"}]},
         "volume.list": {"volumes": [{"host": "h1", "volume": "odyssey-db"}]},
         "image.list": {"images": [{"references": ["shop-app:1"]}]},
