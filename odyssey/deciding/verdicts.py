@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from odyssey.deciding.needs import HELD, ailment, ails, held_back, missing, untold
+from odyssey.deciding.needs import DEATHS, HELD, ailment, ails, held_back, missing, untold
 from odyssey.deciding.outlook import Outlook
 from odyssey.model.hosts import DRAINING
 from odyssey.model.keeping import site_name, site_text
@@ -121,6 +121,9 @@ def common_cause(outlook: Outlook, network: Network) -> str | None:
     # Their checks are not in step: when the first has failed often enough, the others have only begun to.
     if all(outlook.sees(node).failures <= network.health["failures"] + LAG for node in sick):
         sick = [node for node in nodes if node in sick or outlook.sees(node).failures]
+    # Nor are their ends.
+    if (most := max((outlook.sees(node).deaths for node in sick), default=0)) >= DEATHS:
+        sick = [node for node in nodes if node in sick or 2 * outlook.sees(node).deaths > most]
     if len(sick) > 1 and 2 * len(sick) > len(nodes):
         return f"{len(sick)} of {len(nodes)} nodes of {network.key} are ill at once"
     if (needed := missing(outlook, network)) is not None:

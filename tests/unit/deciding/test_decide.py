@@ -197,6 +197,15 @@ def test_the_first_to_fall_ill_stays_while_the_others_begin_to_fail_too(cluster:
     assert isinstance(decide(cluster.look()).goals[0].goal, WithdrawGoal), "the other one only flaps"
 
 
+@pytest.mark.parametrize(("first", "second", "stays"), [(5, 4, True), (5, 3, True), (5, 2, False), (8, 4, False)])
+def test_the_first_to_end_too_often_stays_while_the_others_are_close_behind(
+    cluster: Cluster, first: int, second: int, stays: bool
+) -> None:
+    cluster.seen["shop-app-1"] = NodeSeen(healthy=True, deaths=first, reason="exit code 1")
+    cluster.seen["shop-app-2"] = NodeSeen(healthy=True, deaths=second, reason="exit code 1")
+    assert any(one.ill for one in decide(cluster.look()).goals) is not stays
+
+
 def test_an_update_waits_for_a_user_that_cannot_be_told_of_new_nodes() -> None:
     lb = {"lb": network(3, count=1, dependsOn={"app": opening(8080)})}
     cluster = Cluster(running(platform(shop()["networks"] | lb)))
