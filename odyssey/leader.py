@@ -48,6 +48,7 @@ from odyssey.orchestrator.couriers import Couriers
 from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.halt import Halt
+from odyssey.orchestrator.homes import Homes
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.latecomers import Latecomers
 from odyssey.orchestrator.leadership import Leadership
@@ -166,6 +167,7 @@ class Leader:
         self.scaler = Scaler(engine, view, questions, hub, self.events)
         self.works += [self.decider.run, self.scaler.run, leadership.run, naming.run]
         self.works += [lambda: couriers.run(halt), lambda: images.run(halt)]
+        self.works.append(Homes(view, hub, engine, limits.settle_interval).run)
 
     def _wire_answers(self) -> None:
         config, hub, view, questions, engine = self.config, self.hub, self.view, self.questions, self.engine
@@ -192,7 +194,7 @@ class Leader:
             Checkup(view, questions, hub, alarms), Names(view, self.naming),
         ]  # fmt: skip
         alarms.sources.append(self.naming.alarms)
-        runs = Runs(engine, view.state, hub, config.limits.run_time)
+        runs = Runs(engine, hub, config.limits.run_time)
         self.inside = Inside(view, self.events, hub, self.roles, runs, engine.starting, self.audit.recorder)
         self.process.metrics.append(Figures(view, questions, self.scaling, self.scaler).now)
         self.process.posts["/alerts"] = Alerts(self.scaling, hub, self.halt).post

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import secrets
 import shlex
 import string
@@ -13,10 +12,8 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from odyssey.model.naming import network_document, network_key, node_document, task_node
-from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.engine import Engine
-from odyssey.planning.goals import RanGoal, RunGoal
-from odyssey.planning.sharing import unnoted
+from odyssey.planning.goals import RunGoal
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
 from rdmp.streams import Stream, relay
@@ -33,8 +30,6 @@ _LETTERS = 5
 _LAST = 1.0
 """Seconds that the end of a command gets to arrive after that of its node."""
 
-_log = logging.getLogger(__name__)
-
 
 class Runs:
     """Answers the method `run` of `schemas/node-streams.schema.json`.
@@ -43,10 +38,9 @@ class Runs:
     it has gone. So a node that nobody needs any more is removed whatever fails meanwhile.
     """
 
-    def __init__(self, engine: Engine, state: Callable[[], Snapshot], hub: Hub, longest: float) -> None:
+    def __init__(self, engine: Engine, hub: Hub, longest: float) -> None:
         """`longest` is the seconds that a command may run."""
         self._engine = engine
-        self._state = state
         self._hub = hub
         self._longest = longest
         self._ending: set[asyncio.Task[None]] = set()
@@ -63,7 +57,7 @@ class Runs:
             with share(host := await self._host(node, work)):
                 return await self._converse(by, node, host, work, params, near)
         finally:
-            ending = asyncio.create_task(self._end(goal, work, by), name=f"end of {node}")
+            ending = asyncio.create_task(self._end(goal, work), name=f"end of {node}")
             self._ending.add(ending)
             ending.add_done_callback(self._ending.discard)
 
@@ -94,15 +88,11 @@ class Runs:
         async with self._hub.stream(host, "exec", params) as far:
             return await relay(near, far)
 
-    async def _end(self, goal: RunGoal, work: asyncio.Task[Json], by: str) -> None:
+    async def _end(self, goal: RunGoal, work: asyncio.Task[Json]) -> None:
         while not work.done():
             self._engine.give_up(node_document(goal.node), "its command has ended")
             await asyncio.wait([work], timeout=_LAST)
-        if work.exception() is None and unnoted(self._state(), network_key(goal.platform, goal.network)):
-            try:
-                await self._engine.pursue(RanGoal(goal.platform, goal.network), "a command has ended", by)
-            except RpcError as error:
-                _log.warning("the host of the shared volumes of %s is not stored: %s", goal.node, error)
+        work.exception()  # its caller was told, or has gone
 
 
 def told(params: Json) -> Json:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from odyssey.model.faults import fault, network_path
 from odyssey.model.naming import homes_document
-from odyssey.model.platform import Network, Share
+from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.builder import Builder
@@ -69,12 +69,6 @@ def require_near(snapshot: Snapshot, network: Network) -> None:
                 found = f"{share.volume} {reason or f'on {home}'}"
                 expected = f"it on {node.host}, where {node.name} runs (odysseyctl volume move), or another name"
                 raise PlanRefused(fault(network_path(network.name, "volumes", path), found, expected))
-
-
-def unnoted(snapshot: Snapshot, key: str) -> list[Share]:
-    """The shared volumes of a network whose host is not stored."""
-    network = snapshot.made(key)
-    return [one for one in network.shares.values() if one.key not in snapshot.left] if network is not None else []
 
 
 def note_homes(builder: Builder, draft: Draft, starting: Iterable[tuple[NodeState, Network]]) -> None:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from rdmp.rpc import RpcError
 from tests.integration.orchestra import HOSTS, INVENTORY, Orchestra
 from tests.integration.test_orchestrator_roles import ROLES, somebody
 from tests.unit.planning.worlds import network, platform
+from tests.waiting import until
 
 DATA = "shop-db-1-data"
 
@@ -105,3 +107,25 @@ async def test_a_volume_that_somebody_removed_is_missed_until_the_caller_says_so
     (fault,) = refused.value.faults
     assert f"{DATA} removed from h1 by somebody" in fault.message and "--new-volume" in fault.message
     assert (await scale(orchestra, "up", 1, newVolume=True))["state"] == "done"
+
+
+@pytest.mark.parametrize("restart", [False, True])
+async def test_the_host_is_stored_of_a_share_that_a_failed_start_made(orchestra: Orchestra, restart: bool) -> None:
+    document = platform({"db": network(30, count=0, volumes={"/media": {"shared": "media"}})})
+    assert (await orchestra.serve("addPlatform", "share", {"document": document}))["state"] == "done"
+    host = orchestra.members["h1"]
+    host.refusal, host.gates["prepare"] = "it has ended", asyncio.Event()
+    starting = asyncio.create_task(scale(orchestra, "fails", 1))
+    await until(host.reached.is_set)
+    host.volumes["shop-media-shared-1-data"] = held("shop-media-shared-1", "shop/media-shared")
+    if restart:
+        await orchestra.stop()
+        await orchestra.start()
+    host.gates["prepare"].set()
+    await asyncio.gather(starting, return_exceptions=True)
+
+    async def stored() -> Any:
+        return (await orchestra.ask("state.get", prefix="homes/shop/media"))["documents"]
+
+    await until(stored)
+    assert await stored() == {"homes/shop/media-shared": {"homes": {"shop-media-shared-1": "h1"}}}

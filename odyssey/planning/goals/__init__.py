@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from odyssey.planning.goals.goal import Goal, plan
-from odyssey.planning.goals.homes import HomeGoal, SharedHomeGoal
+from odyssey.planning.goals.homes import FoundHomeGoal, HomeGoal, SharedHomeGoal
 from odyssey.planning.goals.hosts import FenceGoal, HostGoal, LoseHostGoal, ReleaseGoal
 from odyssey.planning.goals.images import ImageNamesGoal
 from odyssey.planning.goals.inventory import InventoryGoal
@@ -24,7 +24,7 @@ from odyssey.planning.goals.places import DropGoal, PlaceGoal, RestoreGoal, Vaca
 from odyssey.planning.goals.platform import ApplyGoal, RemovePlatformGoal
 from odyssey.planning.goals.pools import LeaveGoal, MakeMachineGoal, PoolGoal, RemoveMachineGoal
 from odyssey.planning.goals.rollouts import RestartGoal, RevisionGoal, RolloutGoal
-from odyssey.planning.goals.runs import RanGoal, RunGoal
+from odyssey.planning.goals.runs import RunGoal
 from odyssey.planning.goals.secrets import NoSecretGoal, SecretGoal
 from odyssey.planning.goals.volumes import NoVolumesGoal
 
@@ -38,6 +38,7 @@ __all__ = [
     "EnsureAbsent",
     "EnsureNodes",
     "FenceGoal",
+    "FoundHomeGoal",
     "Goal",
     "HomeGoal",
     "HostGoal",
@@ -52,7 +53,6 @@ __all__ = [
     "NoVolumesGoal",
     "PlaceGoal",
     "PoolGoal",
-    "RanGoal",
     "ReleaseGoal",
     "RemoveMachineGoal",
     "RemovePlatformGoal",

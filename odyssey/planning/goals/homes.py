@@ -13,7 +13,14 @@ from typing import Any
 
 from odyssey.model.faults import fault
 from odyssey.model.holdings import Volume
-from odyssey.model.naming import homes_document, network_document, node_document, node_ordinal, platform_document
+from odyssey.model.naming import (
+    homes_document,
+    network_document,
+    node_document,
+    node_ordinal,
+    platform_document,
+    volume_name,
+)
 from odyssey.model.platform import Network, Share
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
@@ -187,3 +194,23 @@ def _require_target(
     elif not (why := now.closed(host) or ""):
         return
     raise PlanRefused(fault(f"{_NODE}.host", host, f"a host that can take the volumes; {why}"))
+
+
+@dataclass(frozen=True)
+class FoundHomeGoal(Goal):
+    """If a start that was aborted has left a shared volume on `host`, that is stored; `key` and `node` are its own."""
+
+    kind = "foundHome"
+    key: str
+    node: str
+    host: str
+
+    def plan(self, builder: Builder) -> Iterable[str]:
+        now, volume = builder.now, volume_name(self.node)
+        if now.volumes_of(self.host) is None:
+            raise PlanRefused(fault("$", self.host, "a host that tells of its volumes"))
+        if self.key not in now.homes() and locate(self.key, self.node, [volume], now) == (self.host, None):
+            draft = Draft(f"note that {volume} is on {self.host}", ADD)
+            draft.change(homes_document(self.key), {"homes": {self.node: self.host}})
+            builder.add(draft)
+        return {homes_document(self.key)}

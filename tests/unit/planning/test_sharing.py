@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from odyssey.model.holdings import Volume
-from odyssey.planning.goals import HostGoal, RanGoal, ScaleGoal, plan
+from odyssey.planning.goals import FoundHomeGoal, HostGoal, ScaleGoal, plan
 from odyssey.planning.steps import PlanRefused
 from odyssey.services import Wish
 from tests.unit.deciding.cluster import Cluster
@@ -91,9 +91,11 @@ def test_a_start_goes_where_another_one_is_about_to_make_the_volume() -> None:
 def test_what_only_a_command_has_written_is_waited_for() -> None:
     world = World()
     world.wish(apply_platform(platform({"web": gallery(count=0)["networks"]["web"]})))
-    assert not world.reach(RanGoal("shop", "web")).steps, "its node may not have started"
+    found = FoundHomeGoal("shop/media-shared", NODE, "h2")
+    world.state = seen(world.state, {"h3": HAS})
+    assert not world.reach(found).steps, "its node may not have started, and h3 was not asked to"
     world.state = seen(world.state, {"h2": HAS})
-    world.reach(RanGoal("shop", "web"))
+    world.reach(found)
     world.state = replace(seen(world.state, {}), present=world.state.present - {"h2"})
     with pytest.raises(PlanRefused, match="on h2, which is not connected"):
         world.reach(ScaleGoal("shop", "web", 1))
