@@ -17,7 +17,7 @@ from odyssey.deciding.rollouts import turn
 from odyssey.deciding.verdicts import Kind, needed_here, verdict
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.ipam import usable
-from odyssey.model.naming import network_document, node_document, node_name, platform_document
+from odyssey.model.naming import SHARED, network_document, node_document, node_name, platform_document
 from odyssey.model.platform import Network
 from odyssey.model.revisions import CANARY, DONE, PAUSED, in_short
 from odyssey.model.snapshot import Snapshot
@@ -33,6 +33,7 @@ from odyssey.planning.goals import (
     RetireGoal,
     RolloutGoal,
     StartGoal,
+    StopAgainGoal,
     TaskGoal,
     TellGoal,
     WithdrawGoal,
@@ -195,6 +196,17 @@ def _returned(outlook: Outlook) -> Iterator[Decision]:
     state = outlook.state
     for host in sorted({node.host for node in state.fenced.values()} & state.present):
         yield Decision(ReleaseGoal(host), f"host {host} is back", f"release {host}")
+    for host, revived in sorted(outlook.revived.items()):
+        if names := tuple(name for name in revived if not _moved(state, name, host)):
+            yield Decision(StopAgainGoal(host, names), f"the agent of {host} has an old journal", f"revived {host}")
+
+
+def _moved(state: Snapshot, node: str, host: str) -> bool:
+    """Whether a node may be on the old copy of a volume: its stop would make that the newest for `store settle`."""
+    return any(
+        home != host and (owner == node or (key.endswith(SHARED) and node.startswith(f"{key.partition('/')[0]}-")))
+        for key, homes in state.homes().items() for owner, home in homes.items()
+    )  # fmt: skip
 
 
 def terms_of(outlook: Outlook, network: Network) -> Terms:

@@ -77,6 +77,8 @@ class Outlook:
     """By network, when its nodes could last not be replaced, whatever they are made from, or nobody looked."""
     busy: frozenset[str] = frozenset()
     """Hosts that still keep a node, as their own agents say, or for which a transaction waits."""
+    revived: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """By host, the nodes that it keeps although it had stopped them."""
     switching: Switching = field(default_factory=Switching)
     """The switches that are gone with their rack or site, and those that are back."""
 

@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Any
 
 from odyssey.deciding.decide import Decision, decide
@@ -17,7 +17,7 @@ from odyssey.deciding.needs import missing
 from odyssey.deciding.outlook import Left, NodeSeen, Outlook, Tries
 from odyssey.deciding.pools import Need, tend
 from odyssey.model.hosts import DRAINING as EMPTIED
-from odyssey.model.naming import network_document, network_key
+from odyssey.model.naming import fenced_document, network_document, network_key
 from odyssey.model.roster import Roster
 from odyssey.model.sight import NO_QUOTA, NO_ROOM
 from odyssey.model.snapshot import Snapshot
@@ -30,7 +30,7 @@ from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.steps import STALE_SECONDS
 from odyssey.orchestrator.witnesses import Witnesses
-from odyssey.planning.goals import MakeMachineGoal, RemoveMachineGoal, StartGoal, TaskGoal, WithdrawGoal
+from odyssey.planning.goals import MakeMachineGoal, RemoveMachineGoal, StartGoal, StopAgainGoal, TaskGoal, WithdrawGoal
 from odyssey.planning.quotas import QUOTA_PATH
 from odyssey.planning.steps import Fetch
 from odyssey.state.store import StoreError
@@ -60,6 +60,8 @@ WORKS = 64
 """Decisions that are carried out at a time."""
 SINGLY = 30.0
 """Seconds for which nothing shares a transaction after one that was shared has failed: so it is found who fails."""
+AGAIN_SECONDS = 60.0
+"""Between two orders to a host to stop what it had stopped: one that lies must not fill the store with them."""
 FORGIVEN = 600.0
 """Seconds after which a failure does not count any more."""
 
@@ -169,6 +171,7 @@ class Decider:
     async def look(self) -> Outlook:
         """Ask every agent how its nodes are."""
         before = dict(self._view.documents)
+        asked = self._view.index, {record.id for record in self._view.unfinished()}
         answers = await self._hosts.health()
         lost = await self._hosts.lost()
         self._engine.cut = self._hosts.cut()
@@ -188,13 +191,27 @@ class Decider:
         self._refused = _recent(self._refused, state, now - REFUSED_SECONDS)
         self._tries = _recent(self._tries, state, now - FORGIVEN)
         since, begun = self._times(state, now)
+        revived = dict(self._revived(state, answers, *asked))
         return Outlook(
             state, now, seen, since=since, left=self._connections(state), tries=dict(self._tries),
             condemned=frozenset(self._condemned), lost=lost, frozen=self._frozen(state), refused=dict(self._refused),
             begun=begun, answers=await self._callers.answers(state),
             held={key: self._held.get(key, self._began) for key in state.networks}, switching=self._hosts.switching,
-            busy=frozenset(filter(answers.get, answers)) | self._hosts.awaited(),
+            busy=frozenset(filter(answers.get, answers)) | self._hosts.awaited(), revived=revived,
         )  # fmt: skip
+
+    def _revived(
+        self, state: Snapshot, answers: Mapping[str, Iterable[str]], index: int, unfinished: Container[str]
+    ) -> Iterator[tuple[str, tuple[str, ...]]]:
+        """The nodes of which each host tells although it had stopped them before it was asked.
+
+        That the store lacks a node is not enough: then the store may be the older one, and a person has to choose.
+        """
+        for host, told in answers.items():
+            others = (name for name in told if name not in state.nodes or state.nodes[name].host != host)
+            strays = {name for name in others if fenced_document(host, name) not in self._view.documents}
+            if strays and (names := strays & self._view.stopped(host, index, unfinished)):
+                yield host, tuple(sorted(names))
 
     def _frozen(self, state: Snapshot) -> str | None:
         """Why nothing is moved at all; a person may know better, until most hosts are back."""
@@ -274,7 +291,9 @@ class Decider:
             ill = [state.nodes[name] for name in decision.ill if name in state.nodes]
             away = self._missing(decision)
             answer = await self._engine.pursue(decision.goal, decision.reason, SUBJECT)
-            if answer["state"] == "failed" and wish is not None:
+            if isinstance(decision.goal, StopAgainGoal):
+                self._rests[decision.subject] = asyncio.get_running_loop().time() + AGAIN_SECONDS
+            elif answer["state"] == "failed" and wish is not None:
                 self._count(wish, answer["error"]["message"])
                 self._rest(decision)
             elif answer["state"] == "failed":

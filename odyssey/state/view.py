@@ -6,7 +6,7 @@ Read by everybody, written by the decision log alone.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import reduce
@@ -182,6 +182,19 @@ class StateView:
             needs.append(Needs.of(key.split("/")[1], [revision["template"]]))
             needs.append(Needs(images=frozenset(filter(None, [revision["imageId"]]))))
         return reduce(or_, needs, Needs())
+
+    def stopped(self, host: str, index: int, unfinished: Container[str]) -> set[str]:
+        """The nodes that a host had stopped at an `index`, when these transactions were `unfinished`, and not since.
+
+        Only the transactions that are still kept tell of it.
+        """
+        before: set[str] = set()
+        since: set[str] = set()
+        for tx, entry in self.entries.items():
+            if entry.position is not None and (operation := entry.record.participants.get(host)) is not None:
+                names = operation["stages"].get("stop", {}).get("nodes", ())
+                (since if entry.position > index or tx in unfinished else before).update(names)
+        return before - since
 
     def _ending(self) -> dict[str, str]:
         """A node leaves the state with the decision; its program may take its `stopGrace` after that."""

@@ -180,6 +180,23 @@ async def test_a_host_that_was_left_out_lets_go_of_what_only_it_knows(cluster: C
     await cluster.agrees(3)
 
 
+async def test_a_host_that_is_put_back_stops_again_what_it_had_stopped_and_no_more(cluster: Cluster) -> None:
+    await cluster.scale(4)
+    await cluster.leave("h1")
+    shutil.copytree(folder := cluster.folder / "members/h1", cluster.folder / "snapshot", symlinks=True)
+    standing = dict(cluster.hosts["h1"].standing)
+    await cluster.join("h1")
+    await cluster.scale(3)
+    await cluster.leave("h1")
+    assert standing.keys() > cluster.hosts["h1"].standing.keys()
+    cluster.hosts["h1"].standing = standing
+    cluster.members["h1"] = AgentParticipant(
+        cluster.hosts["h1"], "h1", lambda *_: None, Vault(cluster.folder / "h1", pki_files(folder))
+    )
+    await cluster.connect("h1", cluster.folder / "snapshot")
+    await cluster.agrees(3)
+
+
 async def test_one_agent_can_neither_halt_the_cluster_nor_use_up_its_epochs(cluster: Cluster) -> None:
     await cluster.leave("h3")
     journal = Journal(cluster.folder / "members/h3/journal.db")

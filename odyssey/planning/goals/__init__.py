@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from odyssey.planning.goals.goal import Goal, plan
 from odyssey.planning.goals.homes import FoundHomeGoal, HomeGoal, SharedHomeGoal
-from odyssey.planning.goals.hosts import FenceGoal, HostGoal, LoseHostGoal, ReleaseGoal
+from odyssey.planning.goals.hosts import FenceGoal, HostGoal, LoseHostGoal, ReleaseGoal, StopAgainGoal
 from odyssey.planning.goals.images import ImageNamesGoal
 from odyssey.planning.goals.inventory import InventoryGoal
 from odyssey.planning.goals.maintenance import MaintenanceGoal
@@ -66,6 +66,7 @@ __all__ = [
     "SecretGoal",
     "SharedHomeGoal",
     "StartGoal",
+    "StopAgainGoal",
     "TaskGoal",
     "TellGoal",
     "VacateGoal",

@@ -134,6 +134,29 @@ class ReleaseGoal(Goal):
 
 
 @dataclass(frozen=True)
+class StopAgainGoal(Goal):
+    """A host has none of these nodes, which it had stopped before a snapshot of it was put back. Volumes stay."""
+
+    kind = "stopAgain"
+    places = False
+    host: str
+    nodes: tuple[str, ...]
+
+    def plan(self, builder: Builder) -> Iterable[str]:
+        now = builder.now
+        there = (*now.nodes.values(), *now.pending.values())
+        if names := sorted(set(self.nodes) - {node.name for node in there if node.host == self.host}):
+            draft = Draft(f"stop what host {self.host} had stopped before: {listed(names)}", RETIRE)
+            for name in names:
+                if name not in now.nodes:  # until it has stopped, its host would refuse another of the name
+                    draft.hold(node_document(name))
+                draft.stop(self.host, name, None)
+                draft.event("node.released", node=name, host=self.host)
+            builder.add(draft)
+        return ()
+
+
+@dataclass(frozen=True)
 class LoseHostGoal(Goal):
     """A host that never comes back has left, with its `machines`: no switch knows their nodes any more."""
 

@@ -206,6 +206,13 @@ def test_the_first_to_end_too_often_stays_while_the_others_are_close_behind(
     assert any(one.ill for one in decide(cluster.look()).goals) is not stays
 
 
+def test_a_node_that_came_back_on_the_old_copy_of_its_volume_is_left_to_a_person(cluster: Cluster) -> None:
+    outlook = replace(cluster.look(), revived={"old": ("shop-app-9", "shop-db-1")})
+    assert [one.goal.to_json()["nodes"] for one in decide(outlook).goals] == [["shop-app-9"]]
+    shared = replace(outlook.state, left={"shop/media-shared": {"shop-media-shared-1": "h1"}})
+    assert decide(replace(outlook, state=shared)).goals == ()
+
+
 def test_an_update_waits_for_a_user_that_cannot_be_told_of_new_nodes() -> None:
     lb = {"lb": network(3, count=1, dependsOn={"app": opening(8080)})}
     cluster = Cluster(running(platform(shop()["networks"] | lb)))
