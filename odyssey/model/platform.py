@@ -306,8 +306,13 @@ class Platform:
     def parse(cls, document: Mapping[str, Any]) -> Platform:
         """Parse a document that the schema ``platform`` accepts."""
         name, networks = document["platform"], document["networks"]
+        used: dict[str, list[Mapping[str, Any]]] = {}
+        for one in networks.values():
+            for to, entry in one.get("dependsOn", {}).items():
+                used.setdefault(full_key(name, to), []).append(entry)
         parsed = {
-            key: Network.parse(name, key, networks[key], _served(name, key, networks)) for key in sorted(networks)
+            key: Network.parse(name, key, one, _served(one, used.get(network_key(name, key), [])))
+            for key, one in sorted(networks.items())
         }
         users: dict[str, tuple[str, ...]] = {}
         for network in parsed.values():
@@ -343,14 +348,9 @@ def _task(name: str, document: Mapping[str, Any]) -> Task:
     return Task(name, tuple(document["command"]), float(document.get("timeout", TASK_TIMEOUT)))
 
 
-def _served(platform: str, name: str, networks: Mapping[str, Any]) -> L4Port | None:
+def _served(document: Mapping[str, Any], used: list[Mapping[str, Any]]) -> L4Port | None:
     """The first TCP port of a network that others may use: clients behind borders, dependents, or its own nodes."""
-    key, document = network_key(platform, name), networks[name]
-    openings = [*document.get("exposedTo", {}).values(), document.get("peers", {})]
-    openings += [
-        entry for other in networks.values() for to, entry in other.get("dependsOn", {}).items()
-        if full_key(platform, to) == key
-    ]  # fmt: skip
+    openings = [*document.get("exposedTo", {}).values(), document.get("peers", {}), *used]
     ports = (port for opening in openings for port in parse_ports(opening.get("ports", ())))
     return min((port for port in ports if port.protocol == "tcp"), default=None)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from ipaddress import IPv4Network
+from itertools import chain, islice
 from typing import Any
 
 from odyssey.model.apart import not_apart
@@ -23,6 +24,8 @@ from odyssey.model.snapshot import Snapshot
 from schemas import Fault
 
 NO_INVENTORY = fault("$", None, "an inventory before the first platform (odysseyctl inventory apply FILE)")
+CLASHES_TOLD = 6
+"""Of each network: a thousand that have one subnet and one VLAN would make a million faults."""
 _RESERVED_RANGES = tuple(
     IPv4Network(text) for text in ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "240.0.0.0/4")
 )
@@ -139,11 +142,12 @@ def _clashes(platform: Platform, snapshot: Snapshot) -> Iterator[Fault]:
     leaving = [item for name, item in before.networks.items() if name not in platform.networks] if before else []
     networks = list(platform.networks.values())
     for position, network in enumerate(networks):
-        yield from pair_faults(network, networks[:position], lambda other: f"network {other.name}")
-        yield from pair_faults(network, elsewhere, lambda other: snapshot.told(other.platform, f"network {other.key}"))
-        yield from pair_faults(
-            network, leaving, lambda other: f"network {other.name}, which must be removed by an earlier apply"
+        pairs = chain(
+            pair_faults(network, networks[:position], lambda other: f"network {other.name}"),
+            pair_faults(network, elsewhere, lambda other: snapshot.told(other.platform, f"network {other.key}")),
+            pair_faults(network, leaving, lambda one: f"network {one.name}, which must be removed by an earlier apply"),
         )
+        yield from islice(pairs, CLASHES_TOLD)
         for border in snapshot.inventory.fabric.borders.values():
             yield from border_faults(network, border)
     yield from _name_clashes(networks, elsewhere, snapshot)

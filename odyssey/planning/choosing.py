@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv4Network, ip_network
 from typing import Any
@@ -120,7 +121,7 @@ class _Free:
         taken += [ip_network(subnet, strict=False) for subnet in subnets]
         for border in fabric.borders.values():
             taken += [border.prefix, *((border.prefix6,) if border.prefix6 is not None else ())]
-        self._taken = {version: [one for one in taken if one.version == version] for version in (4, 6)}
+        self._taken = {version: sorted(_span(one) for one in taken if one.version == version) for version in (4, 6)}
         vlans = {fabric.transit_vlan, *fabric.native_vlans, *(one["vlan"] for one in documents if "vlan" in one)}
         vlans |= {border.vlan for border in fabric.borders.values() if border.vlan is not None}
         owned = fabric.owned_vlans
@@ -138,7 +139,7 @@ class _Free:
             if owned.version != version or owned.prefixlen > longest:
                 continue
             if (found := self._within(owned, max(length, owned.prefixlen))) is not None:
-                self._taken[version].append(found)
+                insort(self._taken[version], _span(found))
                 return found
         return None
 
@@ -146,10 +147,13 @@ class _Free:
         """Go over what is taken instead of over all subnets, of which there may be very many."""
         size = 1 << (owned.max_prefixlen - length)
         start, end = int(owned.network_address), int(owned.broadcast_address) + 1
-        taken = [(int(one.network_address), int(one.broadcast_address)) for one in self._taken[owned.version]]
-        while start < end:
-            last = max((high for low, high in taken if low < start + size and high >= start), default=None)
-            if last is None:
-                return ip_network((start, length))
-            start = (last // size + 1) * size
-        return None
+        for low, high in self._taken[owned.version]:
+            if low >= start + size:
+                break
+            if high >= start:
+                start = (high // size + 1) * size
+        return ip_network((start, length)) if start < end else None
+
+
+def _span(subnet: Prefix) -> tuple[int, int]:
+    return int(subnet.network_address), int(subnet.broadcast_address)

@@ -3,12 +3,17 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from odyssey.model.inventory import Inventory
+from odyssey.model.platform import Platform
+from odyssey.model.rules import platform_faults
+from odyssey.planning.choosing import completed
 from odyssey.planning.steps import PlanRefused
 from tests.unit.planning.wishes import add_network, apply_platform, set_inventory
 from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, refusal
@@ -105,3 +110,32 @@ def test_the_path_of_stateful_stays_while_nodes_run() -> None:
     made.wish(apply_platform(platform({"db": {"image": "demo:1", "stateful": {"volume": "/data"}}})))
     moved = platform({"db": {"image": "demo:1", "stateful": {"volume": "/wrong"}}})
     assert "that of stateful at /data" in refusal(made, apply_platform(moved))["$.networks.db.volumes"]
+
+
+def lines_run(function: Callable[..., object], *arguments: object) -> int:
+    """The work of a call, by a measure that no load of the machine changes."""
+    count, before = 0, sys.gettrace()
+
+    def trace(*_: Any) -> Any:
+        nonlocal count
+        count += 1
+        return trace
+
+    sys.settrace(trace)
+    try:
+        function(*arguments)
+    finally:
+        sys.settrace(before)
+    return count
+
+
+def test_the_work_for_many_networks_stays_in_bounds_for_nobody_is_answered_meanwhile() -> None:
+    state, one = world().state, {"image": "demo:1", "dependsOn": {"n0": opening(80)}}
+    few, many = (platform({f"n{number}": one for number in range(count)}) for count in (40, 80))
+    assert lines_run(completed, many, state) < 4 * lines_run(completed, few, state)
+    assert lines_run(Platform.parse, completed(many, state)) < 2.1 * lines_run(Platform.parse, completed(few, state))
+
+
+def test_networks_that_all_clash_are_not_told_pair_by_pair() -> None:
+    alike = Platform.parse(platform({f"n{number}": network(1) for number in range(50)}))
+    assert 50 < len(platform_faults(alike, world().state)) < 500
