@@ -37,8 +37,7 @@ def completed(document: Mapping[str, Any], snapshot: Snapshot) -> dict[str, Any]
     before = snapshot.wished(document["platform"])
     stored = before.document["networks"] if before is not None else {}
     networks = {name: _kept(network, stored.get(name, {})) for name, network in document["networks"].items()}
-    named = [network for network in (*networks.values(), *_elsewhere(snapshot)) if "subnet" in network]
-    free = _Free(inventory, named)
+    free = _Free(inventory, (*networks.values(), *_elsewhere(snapshot)))
     faults: list[Fault] = []
     for name, network in networks.items():
         if "subnet" not in network:

@@ -139,3 +139,8 @@ def test_the_work_for_many_networks_stays_in_bounds_for_nobody_is_answered_meanw
 def test_networks_that_all_clash_are_not_told_pair_by_pair() -> None:
     alike = Platform.parse(platform({f"n{number}": network(1) for number in range(50)}))
     assert 50 < len(platform_faults(alike, world().state)) < 500
+
+
+def test_a_vlan_that_is_named_without_a_subnet_is_left_free_too() -> None:
+    (made := world()).wish(apply_platform(platform({"a": {"image": "demo:1"}, "b": {"image": "demo:1", "vlan": 2}})))
+    assert stored(made, "shop")["a"]["vlan"] == 3
