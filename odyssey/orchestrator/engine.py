@@ -27,7 +27,7 @@ from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.shares import require_room
 from odyssey.orchestrator.steps import Outcome, StepRunner
-from odyssey.orchestrator.work import End, Listener, MayHearOf, Work
+from odyssey.orchestrator.work import OUTDATED, End, Listener, MayHearOf, Work
 from odyssey.planning.goals import CloseGoal, Goal, RetireGoal, plan
 from odyssey.planning.participants import expected
 from odyssey.planning.steps import (
@@ -302,19 +302,22 @@ class Engine:
         return answer
 
     async def _reach(self, work: Work, planned: Plan) -> tuple[Plan, End]:
-        """Carry out a plan; where hosts or standby nodes keep it from going on, go on by another one without them."""
-        planned, end = await self._attempt(work, planned)
-        for _ in range(int(self._limits.replans)):
-            if not end.avoid.keys() - work.avoid.keys():
-                break
-            work.avoid |= end.avoid
-            work.tell({"kind": "message", "text": f"planning once more without {', '.join(end.avoid)}"})
+        """Carry out a plan; go on by another one where it is outdated, or hosts or standby nodes are in its way."""
+        replans = int(self._limits.replans)
+        while True:
+            planned, end = await self._attempt(work, planned)
+            if end is OUTDATED:  # each time one more task is done, so this ends
+                work.tell({"kind": "message", "text": "planning the rest once more: others went ahead during the task"})
+            elif replans and end.avoid.keys() - work.avoid.keys():
+                replans -= 1
+                work.avoid |= end.avoid
+                work.tell({"kind": "message", "text": f"planning once more without {', '.join(end.avoid)}"})
+            else:
+                return planned, end
             try:
                 _, planned, _ = await self._begin(work)
             except RpcError as refused:
                 return planned, end.without_a_way(refused)
-            planned, end = await self._attempt(work, planned)
-        return planned, end
 
     async def _attempt(self, work: Work, planned: Plan) -> tuple[Plan, End]:
         """Carry out a plan; it is made anew after a pull, so that revisions and nodes keep the image by its id."""
@@ -358,13 +361,13 @@ class Engine:
             raise RpcError("refused", "the plan is refused", refused.faults) from refused
 
     async def _begin(self, work: Work, *, tell: bool = True) -> tuple[Goal, Plan, Snapshot]:
-        """Plan, and take the plan's locks in the same step of the event loop; who is undoing has them already."""
+        """Plan, and take the plan's locks in the same step of the event loop; who is undoing may have them."""
         loop = asyncio.get_running_loop()
         end = loop.time() + self._limits.lock_wait
         while True:
             goal, planned, snapshot = await self._plan(work)
-            if work.undoing or self.locks.take(planned.locks, work.call.id):
-                work.placements = planned.placements()
+            if (work.undoing and not work.outdated) or self.locks.take(planned.locks, work.call.id):
+                work.placements, work.outdated = planned.placements(), False
                 if tell and not work.undoing:
                     work.tell({
                         "kind": "plan", "index": planned.index, "changes": planned.to_json()["changes"],
@@ -414,14 +417,8 @@ class Engine:
             if await self._runner.may_succeed(outcome.record):
                 work.tell({"kind": "message", "text": f"somebody was lost who can be spared; once more: {step.title}"})
                 outcome = await self._transact(work, number, step.without(NAMES))
-            record = outcome.record
-            if record.state != "committed":
-                error = {**_error("aborted", f"{step.title}: {record.reason}", record.id), "refused": outcome.refused}
-                return End("failed", error, outcome.avoid)
-            if not record.finished:
-                missing = ", ".join(record.missing())
-                text = f"{step.title}: decided, but {missing} did not confirm yet; it is repeated until done"
-                return End("pending", _error("pending", text, record.id))
+            if (end := End.after(step.title, outcome)) or work.outdated:
+                return end or OUTDATED
         return End()
 
     async def _retire(self, work: Work, step: DrainStep | LingerStep, number: int) -> End:
@@ -467,7 +464,13 @@ class Engine:
         named = replace(work.call, transactions=(*work.call.transactions, tx_id))
         work.call = await self._calls.save(named, durable=False)  # it reaches the disk with the transaction's record
         stamped = step.stamped(tx_id, work.call.subject, utc_now())
-        return await self._runner.transact(tx_id, number, stamped, work.tell, work.own)
+        # A task may take a day, and needs only its own objects: it has no more when odysseyd runs it for an update.
+        if lends := bool(step.passing) and not work.own:
+            await self.locks.lend(work.call.id, step.objects)
+        outcome = await self._runner.transact(tx_id, number, stamped, work.tell, work.own)
+        if lends:
+            work.outdated |= await self.locks.reclaim(work.call.id)
+        return outcome
 
     def _answer(self, work: Work, planned: Plan, state: str, error: Mapping[str, Any] | None) -> Mapping[str, Any]:
         call = work.call
@@ -490,7 +493,3 @@ def _of(host: str, why: str) -> str:
 
 async def _unwatched(message: Mapping[str, Any]) -> None:
     _log.debug("%s", message)
-
-
-def _error(code: str, message: str, tx_id: str) -> Mapping[str, Any]:
-    return {"code": code, "message": message, "transaction": tx_id}

@@ -6,46 +6,79 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Set
 
+from odyssey.planning.builder import ALL_PLATFORMS
+
 
 class LockTable:
     """Which call holds which objects.
 
     Objects of unfinished transactions count as held too (`also_held`), so a restart loses no lock: it follows from the
     store. All locks of a call are taken in one step, hence no deadlock.
+
+    A call that waits long can `lend` what it holds. Then anybody may take `ALL_PLATFORMS`, and a change of the
+    inventory all of it; for everybody else it stays held.
     """
 
     def __init__(self, also_held: Callable[[], Set[str]]) -> None:
         self._holders: dict[str, str] = {}
+        self._lent: dict[str, frozenset[str]] = {}
+        self._overtaken: set[str] = set()
         self._also_held = also_held
         self._freed = asyncio.Condition()
 
     def conflict(self, names: Collection[str], me: str | None = None) -> str | None:
         """The first of `names` that others than `me` hold, and who, as text for people; None if all are free."""
         elsewhere = self._also_held()
+        borrows = names if "inventory" in names and ALL_PLATFORMS in names else (ALL_PLATFORMS,)
         for name in sorted(names):
-            if self._holders.get(name, me) != me:
-                return f"{name} (held by call {self._holders[name]})"
+            holder = self._holders.get(name) if name in borrows else self.holder(name)
+            if holder not in (None, me):
+                return f"{name} (held by call {holder})"
             if name in elsewhere:
                 return f"{name} (held by a transaction that is not finished: odysseyctl bus tx)"
         return None
 
     def holder(self, name: str) -> str | None:
-        """The call that holds an object."""
-        return self._holders.get(name)
+        """The call that holds an object, or else has lent it."""
+        return self._holders.get(name) or next((one for one, lent in self._lent.items() if name in lent), None)
 
     def taken(self, but: str = "") -> frozenset[str]:
         """Everything that somebody holds, `but` for one call."""
-        return frozenset(name for name, holder in self._holders.items() if holder != but) | self._also_held()
+        held = frozenset(name for name, holder in self._holders.items() if holder != but)
+        return held.union(self._also_held(), *(lent for holder, lent in self._lent.items() if holder != but))
 
     def take(self, names: Collection[str], holder: str) -> bool:
         """Take all of `names` for `holder`, who may have some of them, or none."""
         if self.conflict(names, holder) is not None:
             return False
-        self._holders.update(dict.fromkeys(names, holder))
+        self._give(names, holder)
         return True
+
+    def _give(self, names: Collection[str], holder: str) -> None:
+        self._holders.update(dict.fromkeys(names, holder))
+        self._overtaken.update(one for one, lent in self._lent.items() if not lent.isdisjoint(names))
+
+    async def lend(self, holder: str, keep: Collection[str]) -> None:
+        """Lend everything that `holder` has but for `keep`, until `reclaim` or `release`."""
+        self._lent[holder] = frozenset(name for name, one in self._holders.items() if one == holder).difference(keep)
+        await self._free(holder, keep)
+
+    async def reclaim(self, holder: str) -> bool:
+        """Wait until `holder` has back what it lent; tells whether somebody had any of it meanwhile."""
+        async with self._freed:
+            await self._freed.wait_for(lambda: self._lent[holder].isdisjoint(self._holders))
+            self._give(self._lent.pop(holder), holder)
+        overtaken = holder in self._overtaken
+        self._overtaken.discard(holder)
+        return overtaken
 
     async def release(self, holder: str, keep: Collection[str] = ()) -> None:
         """Free everything that `holder` has but for `keep`, and wake those that wait."""
+        self._lent.pop(holder, None)
+        self._overtaken.discard(holder)
+        await self._free(holder, keep)
+
+    async def _free(self, holder: str, keep: Collection[str]) -> None:
         before = self._holders
         self._holders = {name: other for name, other in before.items() if other != holder or name in keep}
         if len(self._holders) < len(before):  # else two that are turned away would wake each other without end

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from odyssey.orchestrator.calls import Call
+from odyssey.orchestrator.steps import Outcome
 from odyssey.planning.steps import Plan
 from odyssey.services import Wish
 from rdmp.rpc import RpcError
@@ -30,6 +31,8 @@ class Work:
     may_hear_of: MayHearOf = lambda _: True
     undoing: bool = False
     """Whether it leads back by now, to what was there before."""
+    outdated: bool = False
+    """Whether others have had its locks since its plan was made."""
     own: bool = False
     """Whether nobody asked for it: then it waits for nobody, and is looked at anew."""
     trigger: Mapping[str, str] = field(default_factory=dict)
@@ -122,8 +125,24 @@ class End:
     final: bool = False
     """Whether there is nothing to lead back from: what failed came before all changes, or was watched after them."""
 
+    @classmethod
+    def after(cls, title: str, outcome: Outcome) -> End | None:
+        """The end that a transaction puts to its plan; None if that goes on."""
+        record = outcome.record
+        if record.state != "committed":
+            error = {"code": "aborted", "message": f"{title}: {record.reason}", "transaction": record.id}
+            return cls("failed", {**error, "refused": outcome.refused}, outcome.avoid)
+        if not record.finished:
+            text = f"{title}: decided, but {', '.join(record.missing())} did not confirm yet; it is repeated until done"
+            return cls("pending", {"code": "pending", "message": text, "transaction": record.id})
+        return None
+
     def without_a_way(self, refused: RpcError) -> End:
         """The same end, and why no other plan was tried."""
-        error = dict(self.error or {})
-        error["message"] = f"{error.get('message')}; and there is no way without: {refused.message}"
+        error, way = dict(self.error or {}), "without" if self.avoid else "on"
+        error["message"] = f"{error.get('message')}; and there is no way {way}: {refused.message}"
         return replace(self, error={**error, "faults": [fault.to_json() for fault in refused.faults]})
+
+
+OUTDATED = End("failed", {"code": "refused", "message": "the cluster was changed while a task ran"})
+"""The rest has to be planned anew; the call fails only if that is refused."""

@@ -92,6 +92,8 @@ class Runner:
         self.given_up: list[str] = []
         self.may_go_on = asyncio.Event()
         self.may_go_on.set()
+        self.preparing: dict[str, asyncio.Event] = {}
+        """By title, what a transaction waits for before it is decided."""
         self.copied: asyncio.Queue[str | None] = asyncio.Queue()
 
     async def copy(self, *_: Any) -> str | None:
@@ -106,6 +108,8 @@ class Runner:
                 degraded={}, reason=None, finished=False, deadline=step.deadline,
             )
         )  # fmt: skip
+        if step.title in self.preparing:
+            await self.preparing[step.title].wait()
         fate = self.fate(step.title)
         if fate == "aborted":
             record = await self._log.decide(tx, record.revision, "aborted", "as the test says")
@@ -448,3 +452,41 @@ async def test_a_network_scales_while_a_volume_is_copied_and_a_failed_move_keeps
     assert (error["code"], error["undone"]) == ("not_copied", True) and not world.engine.locks.taken()
     assert world.hosts() == {"shop-db-1": "h1", "shop-db-2": "h2"}
     assert world.view.state().networks["shop/db"].count == 2
+
+
+async def in_its_task(world: World, name: str, number: int) -> tuple[asyncio.Task[Mapping[str, Any]], asyncio.Event]:
+    """The first apply of a platform while its task runs, and what ends that."""
+    ends = world.runner.preparing[f"run task migrate of {name}/app"] = asyncio.Event()
+    document = platform({"app": network(number, count=2, tasks={"migrate": {"command": ["migrate"]}})}, name)
+    call = asyncio.create_task(world.call("addPlatform", name, {"document": document}))
+    await until(lambda: f"{name}.2" in world.view.entries, "the task runs")
+    return call, ends
+
+
+async def test_an_inventory_goes_ahead_of_a_task_whose_call_plans_the_rest_anew(world: World) -> None:
+    await world.call("setInventory", "inventory", {"document": inventory(3)})
+    call, ends = await in_its_task(world, "shop", 1)
+    await world.call("setInventory", "new", {"document": inventory(4)})
+    await world.decide()
+    with pytest.raises(RpcError, match="held by call shop"):
+        await world.call("removePlatform", "rm", {"platform": "shop"})
+    assert not world.hosts()
+    ends.set()
+    answer = await call
+    assert answer["state"] == "done" and len(world.hosts()) == 2 and not world.engine.locks.taken()
+    assert [step["title"] for step in answer["plan"]["steps"]] == ["start shop-app-1, shop-app-2"]
+
+
+async def test_tasks_of_two_platforms_run_side_by_side_and_one_that_fails_leaves_nothing(world: World) -> None:
+    await world.call("setInventory", "inventory", {"document": inventory(3)})
+    world.runner.fate = lambda title: "aborted" if title == "run task migrate of shop/app" else "done"
+    shop, shop_ends = await in_its_task(world, "shop", 1)
+    blog, blog_ends = await in_its_task(world, "blog", 2)
+    starts = world.runner.preparing["start blog-app-1, blog-app-2"] = asyncio.Event()
+    blog_ends.set()
+    await until(lambda: "blog.3" in world.view.entries, "the nodes of blog start")
+    shop_ends.set()
+    assert not (await asyncio.wait([shop], timeout=0.1))[0], "it waits for what it has lent"
+    starts.set()
+    assert (await blog)["state"] == "done" and (await shop)["error"]["undone"] is True
+    assert set(world.view.state().platforms) == {"blog"} and not world.engine.locks.taken()
