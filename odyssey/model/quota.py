@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from operator import add
 from typing import Any
 
 from odyssey.model.platform import Network
@@ -12,16 +13,21 @@ from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import RUN, NodeState
 
 ANY_PLATFORM = "*"
-_UNITS = {"nodes": "nodes", "cpus": "cpus", "memoryMiB": "MiB"}
+_UNITS = {"nodes": "nodes", "cpus": "cpus", "memoryMiB": "MiB", "networks": "networks", "addresses": "addresses"}
 
 
 @dataclass(frozen=True, slots=True)
 class Amount:
-    """Nodes, with their thousandths of a CPU and MiB of memory."""
+    """Nodes, with their thousandths of a CPU and MiB of memory; networks, with the IPv4 addresses of their subnets."""
 
     nodes: int = 0
     millicpus: int = 0
     memory: int = 0
+    networks: int = 0
+    addresses: int = 0
+
+    def _parts(self) -> tuple[int, ...]:
+        return self.nodes, self.millicpus, self.memory, self.networks, self.addresses
 
     @classmethod
     def of(cls, network: Network | None) -> Amount:
@@ -31,21 +37,21 @@ class Amount:
     @classmethod
     def largest(cls, amounts: Iterable[Amount]) -> Amount:
         """The most of each part."""
-        return cls(*map(max, zip(*((one.nodes, one.millicpus, one.memory) for one in amounts), strict=True)))
+        return cls(*map(max, zip(*(one._parts() for one in amounts), strict=True)))
 
     def __add__(self, other: Amount) -> Amount:
-        return Amount(self.nodes + other.nodes, self.millicpus + other.millicpus, self.memory + other.memory)
+        return Amount(*map(add, self._parts(), other._parts()))
 
     def __mul__(self, times: int) -> Amount:
-        return Amount(self.nodes * times, self.millicpus * times, self.memory * times)
+        return Amount(*(part * times for part in self._parts()))
 
     def to_json(self) -> dict[str, float]:
         """With the fields of a quota."""
-        return {"nodes": self.nodes, "cpus": self.millicpus / 1000, "memoryMiB": self.memory}
+        return {**dict(zip(_UNITS, self._parts(), strict=True)), "cpus": self.millicpus / 1000}
 
 
 def quota_of(snapshot: Snapshot, platform: str) -> Mapping[str, Any]:
-    """The limits (``nodes``, ``cpus``, ``memoryMiB``) that the inventory sets for a platform; empty if none."""
+    """The limits that the inventory sets for a platform; empty if none."""
     quotas = snapshot.inventory.document.get("quotas", {}) if snapshot.inventory is not None else {}
     found: Mapping[str, Any] = quotas.get(platform, quotas.get(ANY_PLATFORM, {}))
     return found
@@ -63,6 +69,7 @@ def charged(snapshot: Snapshot, platform: str, counts: Mapping[str, int] = {}, *
     for state in (snapshot, snapshot.folded(intended)) if intended else (snapshot,):
         for network in state.platforms[platform].networks.values() if platform in state.platforms else ():
             charge = _of_network(state, network.key, counts, lenient)
+            charge += Amount(networks=1, addresses=network.subnet.num_addresses)
             charges[network.key] = Amount.largest((charge, charges.get(network.key, charge)))
     return sum(charges.values(), Amount())
 

@@ -10,7 +10,7 @@ from odyssey.model.faults import fault
 from odyssey.model.quota import Amount, charged, excess, growth, quota_of
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
-from odyssey.planning.steps import TransactionStep
+from odyssey.planning.steps import PlanRefused, TransactionStep
 from schemas import Fault
 
 QUOTA_PATH = "$.quota"
@@ -33,10 +33,21 @@ def quota_faults(before: Snapshot, after: Snapshot, passed: Mapping[str, Sequenc
     """One for each platform that goes beyond its quota in one of the states that a plan has `passed`."""
     for platform in sorted(passed):
         if over := growth(before, passed[platform], platform):
-            expected = f"at most {over[1]}, the quota of {platform} (odysseyctl quota ls --platform {platform})"
+            expected = _at_most(over[1], platform)
             if platform in before.platforms and before.platforms[platform] != after.platforms.get(platform):
                 expected += ". An apply grows before it shrinks, and old nodes count until they are gone: shrink first"
             yield fault(QUOTA_PATH, f"{over[0]} for {platform}", expected)
+
+
+def require_networks(snapshot: Snapshot, platform: str, count: int) -> None:
+    """Raise PlanRefused for too many networks before they are planned: nobody is answered meanwhile."""
+    has = len(snapshot.platforms[platform].networks) if platform in snapshot.platforms else 0
+    if over := excess(quota_of(snapshot, platform), Amount(networks=count), Amount(networks=has)):
+        raise PlanRefused(fault(QUOTA_PATH, f"{over[0]} for {platform}", _at_most(over[1], platform)))
+
+
+def _at_most(limit: str, platform: str) -> str:
+    return f"at most {limit}, the quota of {platform} (odysseyctl quota ls --platform {platform})"
 
 
 def _count(snapshot: Snapshot, key: str) -> int:

@@ -52,6 +52,7 @@ from odyssey.planning.goals import (
 from odyssey.planning.goals.hosts import existing
 from odyssey.planning.goals.pools import existing_pool
 from odyssey.planning.goals.secrets import removable
+from odyssey.planning.quotas import require_networks
 from odyssey.planning.steps import PlanRefused
 from odyssey.planning.targets import fresh, names_of, ready
 from odyssey.planning.volumes import known_volumes
@@ -419,6 +420,7 @@ def _apply(document: Mapping[str, Any], snapshot: Snapshot, follow: frozenset[st
 
     What the document leaves to Odyssey is chosen here: a goal is absolute.
     """
+    require_networks(snapshot, document["platform"], len(document["networks"]))
     document = completed(document, snapshot)
     return ApplyGoal(document, applied(Platform.parse(document), snapshot, follow))
 

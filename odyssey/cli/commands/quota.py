@@ -12,7 +12,7 @@ from odyssey.cli.app import App, Group
 from odyssey.cli.completion import known_names
 from odyssey.cli.table import Column
 
-_PARTS = {"nodes": "NODES", "cpus": "CPUS", "memoryMiB": "MEMORY MIB"}
+_PARTS = {"nodes": "NODES", "cpus": "CPUS", "memoryMiB": "MEMORY MIB", "networks": "NETWORKS", "addresses": "ADDRESSES"}
 _QUOTAS = (Column("PLATFORM", "platform"), *(Column(title, part) for part, title in _PARTS.items()))
 
 
@@ -33,6 +33,8 @@ def list_quotas(app: App, platform: str | None) -> None:
 
 
 def _share(one: Mapping[str, Any], part: str) -> str:
+    if part not in one["charged"]:  # of an older odysseyd
+        return "-"
     used, most = one["charged"][part], one["quota"].get(part)
     if most is None:
         return f"{used:.12g}"

@@ -37,7 +37,7 @@ def test_each_limit_refuses_each_way_to_grow_with_numbers(quota: Json, found: st
     for wish in (scale_network("shop", "app", 5), add_nodes("shop", "db", 2), apply_platform(shop(4, 2))):
         assert f"found {found} for shop, expected at most {most}" in refusal(world, wish)["$.quota"]
     world.wish(scale_network("shop", "app", 4))
-    assert charged(world.state, "shop") == Amount(6, 3000, 768)
+    assert charged(world.state, "shop") == Amount(6, 3000, 768, 2, 512)
 
 
 def test_the_star_is_for_each_platform_that_is_not_named() -> None:
@@ -132,3 +132,18 @@ def test_thresholds_grow_a_network_up_to_the_quota_and_say_so() -> None:
     assert loaded.go(60) == 3 and loaded.standings[APP].limit == "the quota of shop is 4 nodes"
     limit(loaded.world, nodes=6)
     assert loaded.go(60) == 5
+
+
+@pytest.mark.parametrize(("networks", "found"), [
+    ({"app": network(1), "db": network(2), "a": network(2)}, "3 networks"),  # before their clash is looked for
+    ({"app": network(1), "a": network(3, count=0)}, "3 networks"),
+    ({"app": network(1), "db": {**network(2, count=0), "subnet": "11.0.0.0/8"}}, "16777472 addresses"),
+])  # fmt: skip
+def test_networks_without_nodes_are_charged_their_vlans_and_subnets(networks: Json, found: str) -> None:
+    limit(world := running(shop(db=0)), networks=2, addresses=1024)
+    assert f"found {found} for shop" in refusal(world, apply_platform(platform(networks)))["$.quota"]
+
+
+def test_a_platform_keeps_its_networks_under_a_lower_quota() -> None:
+    limit(world := running(shop()), networks=1, addresses=8)
+    world.wish(apply_platform(shop(4)))
