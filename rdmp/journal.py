@@ -67,8 +67,8 @@ class Journal:
                 text = f"cannot open the journal {self.path}: {error}; free space or repair the disk"
                 raise JournalError(text) from error
             raise JournalUnusableError(
-                f"cannot use the journal {self.path}: {damage(error) or error}; it holds this participant's votes: "
-                "restore or repair it; do not delete it while the participant is in a cluster"
+                f"cannot use the journal {self.path}: {damage(error) or error}; it holds this participant's votes, "
+                "so do not delete it; docs/backup.md tells how an agent or a controller goes on without it"
             ) from error
 
     async def write(self, writes: Sequence[Write]) -> None:

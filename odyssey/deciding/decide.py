@@ -262,12 +262,18 @@ def _coming_back(outlook: Outlook, network: Network) -> set[str]:
 
 
 def _member(outlook: Outlook, node: NodeState, network: Network) -> Member:
-    """A node as it serves now; while its agent tells nothing of it, it is neither counted on nor touched."""
-    seen = outlook.sees(node)
+    """A node as it serves now; while its agent tells nothing of it, it is neither counted on nor touched.
+
+    One that its agent does not know would stay for ever so. When it shall leave, it is presumed to serve.
+    """
+    seen, kind = outlook.sees(node), verdict(outlook, node).kind
+    unkept = node.name in outlook.unkept and seen.healthy is None
+    if unkept and node.phase == ADMITTED and kind is Kind.LEAVE:
+        return Member(node.name, node.revision, node.phase, kind, proven=False, presumed=True)
     well = seen.healthy is True
-    unmanaged = node.host not in outlook.state.present or (seen.healthy is None and bool(seen.reason))
+    unmanaged = unkept or node.host not in outlook.state.present or (seen.healthy is None and bool(seen.reason))
     return Member(
-        node.name, node.revision, node.phase, verdict(outlook, node).kind, known=seen.healthy is not None, serves=well,
+        node.name, node.revision, node.phase, kind, known=seen.healthy is not None, serves=well,
         proven=well and outlook.served(node) >= network.update.soak,
         stranded=unmanaged and node.phase == STANDBY and not network.stateful,  # another one would lack its data
     )  # fmt: skip

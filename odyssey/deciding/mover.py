@@ -23,7 +23,8 @@ class Member:
     """A node: `phase` is admitted, standby, or coming while it is being started.
 
     `serves` tells whether it is healthy now, `proven` whether it has been so for long enough, and `known` is False
-    where nobody can tell. It is `stranded` while it stands by on a host that cannot admit it.
+    where nobody can tell. It is `stranded` while it stands by on a host that cannot admit it. One that is only
+    `presumed` to serve leaves before those that are seen to.
     """
 
     name: str
@@ -34,6 +35,7 @@ class Member:
     serves: bool = True
     proven: bool = True
     stranded: bool = False
+    presumed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,7 +164,7 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     beyond = len(keep) - terms.count - (terms.surge if proving else 0)
     highest = keep[::-1]
     surplus = sorted(highest, key=lambda one: () if terms.in_order else (one.serves, one.proven))[: max(0, beyond)]
-    for member in (*sorted(leave, key=lambda one: one.serves), *(() if leave else surplus)):
+    for member in (*sorted(leave, key=lambda one: (one.serves, not one.presumed)), *(() if leave else surplus)):
         if not member.known or (member in old and len(old) <= spared):
             continue
         if member in serving:

@@ -131,5 +131,7 @@ def stuck(outlook: Outlook, network: Network) -> str | None:
                 return f"{node.name} waits for its host, where the data is: {state.cut[node.host]}"
             if state.use(node.host).use == DRAINING:
                 return f"{node.name} waits for its host, where the data is: it is {state.use(node.host).text}"
-    silent = next((node for node in nodes if outlook.sees(node).healthy is None and node.phase == ADMITTED), None)
+    wanted = state.rollout(network.key).wanted
+    asked = (node for node in nodes if node.name not in outlook.unkept or node.revision == wanted)
+    silent = next((node for node in asked if outlook.sees(node).healthy is None and node.phase == ADMITTED), None)
     return f"nobody tells how {silent.name} on {silent.host} is" if silent is not None else None

@@ -81,6 +81,8 @@ class Outlook:
     """By host, the nodes that it keeps although it had stopped them."""
     switching: Switching = field(default_factory=Switching)
     """The switches that are gone with their rack or site, and those that are back."""
+    unkept: frozenset[str] = frozenset()
+    """Nodes that their agent does not know, as after the loss of its journal: nobody will tell how they are."""
 
     @cached_property
     def sites(self) -> Mapping[str, str | None]:

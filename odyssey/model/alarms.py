@@ -288,7 +288,7 @@ def _healed(sight: Sight, node: Json, *, runs: bool) -> str:
     name, host = node["node"], node["host"]
     look = f"odysseyctl explain {name}, odysseyctl logs {name}"
     if is_unkept(sight, node):
-        return f"its agent does not know it: odysseyctl node rm {name}, then odysseyctl network scale"
+        return f"its agent does not know it: odysseyctl rollout restart {_key(node)}"
     if not runs:
         return f"{look}; its agent goes on trying"
     if sight.hung:  # and takes the packets of programs that are well

@@ -18,9 +18,11 @@ def journals(sight: Sight) -> Iterator[Alarm]:
     busy = {name for one in sight.transactions for name in one.get("participants", ())}
     for host, told in sorted(sight.agents.items()):
         here = (one for one in sight.nodes_on(host) if one["host"] == host and one["phase"] != DRAINING)
-        if lost := [one["node"] for one in here if is_unkept(sight, one)]:
-            text = f"the agent of {host} has lost its journal, or a part of it: nobody repairs {named(lost)}"
-            remedy = f"replace each: odysseyctl node rm {lost[0]}, then odysseyctl network scale; volumes stay"
+        if lost := {one["node"]: f"{one['platform']}/{one['network']}" for one in here if is_unkept(sight, one)}:
+            text = f"the agent of {host} has lost its journal, or a part of it: nobody repairs {named(list(lost))}"
+            keys = sorted(set(lost.values()))
+            which = keys[0] if len(keys) == 1 else f"NETWORK for {named(keys)}, each before those that it depends on"
+            remedy = f"odysseyctl rollout restart {which}; volumes stay"
             yield Alarm(Severity.MAJOR, f"journal/{host}", text, remedy, affects=tuple(f"node/{name}" for name in lost))
         if host not in busy and (strays := _strays(sight, host, part(told, "nodes"))):
             text = f"the agent of {host} has an old journal: it keeps {named(strays)}, which no switch knows there"

@@ -170,7 +170,7 @@ class Decider:
 
     async def look(self) -> Outlook:
         """Ask every agent how its nodes are."""
-        before = dict(self._view.documents)
+        before, in_work = dict(self._view.documents), self._view.held()
         asked = self._view.index, {record.id for record in self._view.unfinished()}
         answers = await self._hosts.health()
         lost = await self._hosts.lost()
@@ -184,6 +184,8 @@ class Decider:
             for name, told in nodes.items()
             if name in steady and state.nodes[name].host == host
         }
+        unseen = (name for name in steady - seen.keys() if f"node/{name}" not in in_work)
+        unkept = frozenset(name for name in unseen if state.nodes[name].host in answers)
         self._engine.ill = {name: one.reason or "not healthy" for name, one in seen.items() if one.healthy is False}
         self._condemned &= state.nodes.keys()
         if self._outlook is not None and _uses(self._outlook.state) != _uses(state):
@@ -197,7 +199,7 @@ class Decider:
             condemned=frozenset(self._condemned), lost=lost, frozen=self._frozen(state), refused=dict(self._refused),
             begun=begun, answers=await self._callers.answers(state),
             held={key: self._held.get(key, self._began) for key in state.networks}, switching=self._hosts.switching,
-            busy=frozenset(filter(answers.get, answers)) | self._hosts.awaited(), revived=revived,
+            busy=frozenset(filter(answers.get, answers)) | self._hosts.awaited(), revived=revived, unkept=unkept,
         )  # fmt: skip
 
     def _revived(

@@ -63,7 +63,7 @@ class Witnesses:
         self.started = asyncio.get_running_loop().time()
 
     async def health(self) -> Mapping[str, Mapping[str, Any]]:
-        """How the nodes of each host are, as its agent tells.
+        """How the nodes of each host are, as its agent tells; a host that does not tell is left out.
 
         An agent that does not answer twice in a row is no longer waited for by anybody; nor is one at once whose host
         has no carrier.
@@ -76,9 +76,9 @@ class Witnesses:
             for host, task in tasks.items():
                 if not task.done() and sight.cut(host):
                     self._drop(host, "no answer, and no carrier on any of its cables")
-        return {host: await task for host, task in tasks.items()}
+        return {host: nodes for host, task in tasks.items() if (nodes := await task) is not None}
 
-    async def _ask(self, host: str) -> Mapping[str, Any]:
+    async def _ask(self, host: str) -> Mapping[str, Any] | None:
         try:
             answer = await self._questions.ask(host, "health", {}, ANSWER_SECONDS)
         except RpcTimeout:
@@ -88,9 +88,9 @@ class Witnesses:
             slow = host not in bare and host not in self._deaf
             if (missed := self._unanswered[host]) >= (MACHINE_PATIENCE if slow else PATIENCE):
                 self._drop(host, f"no answer to {missed} questions within {ANSWER_SECONDS:g} s each")
-            return {}
+            return None
         except RpcError:
-            return {}  # it is away by now, or of the version before
+            return None  # it is away by now, or of the version before
         self._unanswered.pop(host, None)
         nodes: Mapping[str, Any] = answer["nodes"]
         return nodes

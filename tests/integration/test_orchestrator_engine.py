@@ -391,6 +391,16 @@ async def test_nodes_of_a_plan_that_is_over_are_no_longer_to_come_while_its_call
         one.cancel()
 
 
+async def test_only_an_agent_that_answers_can_lack_a_node(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def empty(*_: Any) -> Json:
+        return {"nodes": {}}
+
+    await world.apply(platform({"app": network(1, count=1)}))
+    assert not (await world.decider.look()).unkept
+    monkeypatch.setattr(world.participants, "ask", empty)
+    assert (await world.decider.look()).unkept == {"shop-app-1"}
+
+
 async def test_only_what_a_host_has_tried_speaks_against_a_revision(world: World) -> None:
     await world.apply(platform({"app": network(1, count=2)}))
     world.runner.fate = lambda title: "aborted" if title.startswith("start") else "done"

@@ -18,6 +18,8 @@ from tests.unit.planning.worlds import World, check
 
 THEN = 1_800_000_000.0
 WELL = NodeSeen(healthy=True, seconds=1000.0)
+UNKEPT = NodeSeen()
+"""Its agent answers, and does not know it."""
 
 
 @dataclass
@@ -60,6 +62,7 @@ class Cluster:
             state, self.now, seen, since=self.since, left=inbound, tries=self.tries, lost=self.lost, answers=answers,
             refused={key: one for key, one in self.refused.items() if self.now - one.at < 30}, held=self.held,
             begun={key: at for key, (_, at) in self.begun.items()},
+            unkept=frozenset(name for name, one in self.seen.items() if one is UNKEPT),
         )  # fmt: skip
 
     def step(self) -> Decisions:

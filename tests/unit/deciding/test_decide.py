@@ -15,7 +15,7 @@ from odyssey.deciding.outlook import NodeSeen
 from odyssey.model.revisions import DONE, FAILED, PAUSED
 from odyssey.planning.goals import HostGoal, RestartGoal, RetireGoal, ScaleGoal, StartGoal, WithdrawGoal, plan
 from odyssey.planning.steps import PlanRefused
-from tests.unit.deciding.cluster import THEN, Cluster
+from tests.unit.deciding.cluster import THEN, UNKEPT, Cluster
 from tests.unit.planning.wishes import apply_platform, remove_nodes, scale_network
 from tests.unit.planning.worlds import Json, World, network, opening, platform, running, snapshot
 
@@ -324,3 +324,24 @@ def test_what_only_old_nodes_need_is_closed_after_they_have_gone() -> None:
     assert len(cluster.world.state.admitted("shop/cache")) == 1
     cluster.settle()
     assert set(cluster.world.state.platforms["shop"].networks) == {"app", "db"} and not cluster.world.state.wanted
+
+
+@pytest.mark.parametrize(("name", "node"), [("app", "shop-app-3"), ("db", "shop-db-1")])
+def test_a_node_that_its_agent_does_not_know_stays_until_a_restart_and_then_goes_first(
+    cluster: Cluster, name: str, node: str
+) -> None:
+    cluster.seen[node] = UNKEPT
+    assert not cluster.go(1).goals
+    cluster.world.reach(RestartGoal("shop", name, 1))
+    goals = (one.goal for _ in range(30) for one in cluster.go(1).goals)
+    assert next(goal.nodes for goal in goals if isinstance(goal, WithdrawGoal)) == (node,)
+    cluster.settle()
+    assert cluster.revisions(name) == {2} and cluster.least == 3
+
+
+def test_no_repair_waits_for_a_standby_node_that_its_agent_does_not_know() -> None:
+    cluster = Cluster(running(platform({"app": network(1, count=3)})))
+    cluster.world.reach(StartGoal("shop", "app", ("shop-app-4",), "a repair", 1))
+    cluster.seen = {"shop-app-4": UNKEPT, "shop-app-1": NodeSeen(healthy=False, failures=99)}
+    cluster.go(10)
+    assert len(cluster.world.state.admitted("shop/app")) == 3

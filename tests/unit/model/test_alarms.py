@@ -189,6 +189,7 @@ def test_nodes_that_their_agent_does_not_know_are_told_once_for_a_host() -> None
     found = one(sight(agents=agents))
     assert (found.severity, found.subject) == (Severity.MAJOR, "journal/h1")
     assert found.text.startswith("the agent of h1 has lost its journal, or a part of it: nobody repairs shop-")
+    assert found.remedy.startswith("odysseyctl rollout restart NETWORK for shop/app")
     held = frozenset({"node/shop-app-1", "node/shop-lb-1"})
     assert alarms_of(sight(agents=agents, held=held)) == ()  # they are only being started
 
@@ -201,7 +202,7 @@ def test_an_old_journal_keeps_nodes_that_have_gone_and_lacks_new_ones() -> None:
     assert not any(it.subject == "strays/h1" for it in alarms_of(sight(agents=old, transactions=[stops])))
     lacking = alarms_of(sight(agents={**sight().agents, "h2": {"nodes": {}}}))
     assert "journal/h2" in {it.subject for it in lacking}
-    assert all("odysseyctl node rm" in it.remedy for it in lacking)
+    assert all("odysseyctl rollout restart" in it.remedy for it in lacking)
 
 
 def test_many_sick_nodes_of_a_network_are_one_alarm() -> None:

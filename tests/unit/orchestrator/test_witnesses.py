@@ -79,7 +79,7 @@ def asking(script: Script) -> Witnesses:
 async def test_an_agent_that_answers_nothing_twice_is_no_longer_waited_for(script: Script) -> None:
     found = asking(script)
     script.silent = {"h2"}
-    assert set(await found.health()) == {"h1", "h2", "h3"} and not script.dropped
+    assert set(await found.health()) == {"h1", "h3"} and not script.dropped
     await found.health()
     assert script.dropped == ["h2"] and found.silent() == {"h2"}
 
