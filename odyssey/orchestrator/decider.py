@@ -142,7 +142,8 @@ class Decider:
         self._took = time.thread_time() - begun
         self._held |= dict.fromkeys(found.held, outlook.now)
         busy = {key for key in outlook.state.networks if network_document(key) in outlook.state.reserved}
-        self._engine.waits = {key: why for key, why in self._engine.waits.items() if key in busy} | dict(found.waits)
+        kept = {key: why for key, why in self._engine.still_waits().items() if key in busy}
+        self._engine.waits, self._engine.waited = kept | dict(found.waits), outlook.state
         if outlook.lost:
             await self._leadership.do_without(outlook.lost)
             if time.time() - outlook.now > STALE_SECONDS:  # it has waited for the store
@@ -238,7 +239,7 @@ class Decider:
     @property
     def waits(self) -> Mapping[str, str]:
         """By network (``shop/app``), why it is not as wanted yet."""
-        return {**self._engine.waits, **self._engine.doing()}
+        return {**self._engine.still_waits(), **self._engine.doing()}
 
     @property
     def frozen(self) -> str | None:

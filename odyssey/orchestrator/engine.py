@@ -72,6 +72,8 @@ class Engine:
         self.locks = LockTable(view.held)
         self.waits: Mapping[str, str] = {}
         """By network, why it is not as wanted yet although nobody works on it."""
+        self.waited = Snapshot()
+        """The state of which `waits` tells."""
         self.cut: Mapping[str, str] = {}
         """Hosts on which nothing is to be started because nobody reaches them, and how that is known."""
         self.ill: Mapping[str, str] = {}
@@ -187,6 +189,11 @@ class Engine:
     def starting(self, node: str) -> Mapping[str, Any] | None:
         """The document of a node that is about to start; None if none of that name is."""
         return self._placed().get(node_document(node))
+
+    def still_waits(self) -> dict[str, str]:
+        """`waits` without the networks that want another revision by now."""
+        then, now = self.waited, self._view.state()
+        return {key: why for key, why in self.waits.items() if then.rollout(key).wanted == now.rollout(key).wanted}
 
     def give_up(self, key: str, reason: str) -> None:
         """End the start of a node or machine that nobody asked for, unless it is decided; `key` is its document's."""
@@ -444,7 +451,7 @@ class Engine:
         await self.locks.release(work.call.id)
         before: tuple[str, ...] = ()
         while True:
-            found = stands(self._view.state() if step.networks else self.seen(), step, self.waits)
+            found = stands(self._view.state() if step.networks else self.seen(), step, self.still_waits())
             told = tuple(one.text for one in found)
             if told != before:
                 work.tell({"kind": "watch", "subjects": {one.subject: one.text for one in found}})

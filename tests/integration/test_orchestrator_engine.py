@@ -500,3 +500,24 @@ async def test_tasks_of_two_platforms_run_side_by_side_and_one_that_fails_leaves
     starts.set()
     assert (await blog)["state"] == "done" and (await shop)["error"]["undone"] is True
     assert set(world.view.state().platforms) == {"blog"} and not world.engine.locks.taken()
+
+
+async def _updating(world: World, revision: int) -> asyncio.Task[Any]:
+    """Begin an update of shop/app; returns the call that watches it."""
+    document = platform({"app": network(1, count=2, environment={"V": str(revision)})})
+    watching = asyncio.create_task(world.call("addPlatform", f"to-{revision}", {"document": document}))
+    await until(lambda: world.view.state().rollout("shop/app").to == revision and not world.engine.locks.taken())
+    return watching
+
+
+async def test_a_new_revision_does_not_show_why_the_one_before_waited(world: World) -> None:
+    await world.apply(platform({"app": network(1, count=2)}))
+    world.runner.fate = lambda title: "aborted" if title.startswith("start") else "done"
+    first = await _updating(world, 2)
+    await world.decide()
+    await world.decide()
+    assert "shop/app" in world.decider.waits
+    second = await _updating(world, 3)
+    assert "shop/app" not in world.decider.waits
+    first.cancel()
+    second.cancel()
