@@ -299,6 +299,8 @@ class Decider:
             elif answer["state"] == "failed" and wish is not None:
                 self._count(wish, answer["error"]["message"])
                 self._rest(decision)
+            elif answer["state"] == "failed" and _paths(decision, state) != _paths(decision, self._view.state()):
+                self._rest(decision)  # the node was started without what has been opened for it since
             elif answer["state"] == "failed":
                 self._failed(decision, answer["error"], away)
             else:
@@ -403,6 +405,13 @@ def _wish(decision: Decision, state: Snapshot) -> str | None:
     else:
         return None
     return next((f"{roster.subject}/{host}" for roster in Roster.all(state) if roster.pool.name == pool), None)
+
+
+def _paths(decision: Decision, state: Snapshot) -> object:
+    """Where a node that is started may connect to; that is no part of its revision."""
+    goal = decision.goal
+    network = state.network(network_key(goal.platform, goal.network)) if isinstance(goal, StartGoal) else None
+    return network and (network.depends_on, network.reaches)
 
 
 def _revision(goal: StartGoal | TaskGoal) -> str:

@@ -25,7 +25,7 @@ from odyssey.state.sqlite import SqliteStore
 from odyssey.state.view import StateView
 from rdmp.records import TxRecord
 from rdmp.rpc import RpcError
-from tests.unit.planning.worlds import inventory, network, platform
+from tests.unit.planning.worlds import inventory, network, opening, platform
 from tests.waiting import PATIENCE, until
 
 Json = dict[str, Any]
@@ -521,3 +521,21 @@ async def test_a_new_revision_does_not_show_why_the_one_before_waited(world: Wor
     assert "shop/app" not in world.decider.waits
     first.cancel()
     second.cancel()
+
+
+async def test_a_start_with_ports_that_were_corrected_meanwhile_speaks_against_nobody(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def document(port: int) -> Json:
+        return platform({"app": network(1, count=3, dependsOn={"db": opening(port)}), "db": network(2, count=3)})
+
+    async def fails(*_: Any) -> Json:
+        world.view.apply(world.view.index, {"platform/shop": document(5432)})
+        return {"state": "failed", "error": {"message": "not healthy", "refused": True}}
+
+    await world.apply(document(5433))
+    world.participants.hosts.remove("h3")
+    await world.call("loseHost", "lose", {"Host": {"name": "h3"}})
+    monkeypatch.setattr(world.engine, "pursue", fails)
+    await world.decide()
+    assert set((await world.decider.look()).tries) == {"shop/db/1"}
