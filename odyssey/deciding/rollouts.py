@@ -101,7 +101,8 @@ def _undone(outlook: Outlook, network: Network, rollout: Rollout, *, there: bool
     tried = outlook.tried(network.key, rollout.before)
     if tried.count >= FAILURES:
         return Turn(PAUSED, f"revision {rollout.before} fails too: {tried.reason}")
-    return Turn(FAILED, rollout.reason) if there else None
+    bad = outlook.state.revision(network.key, rollout.to)  # after a pause only it knows why
+    return Turn(FAILED, rollout.reason or (bad.reason if bad is not None else "")) if there else None
 
 
 def _failed(outlook: Outlook, network: Network, rollout: Rollout) -> str | None:

@@ -12,8 +12,17 @@ from odyssey.deciding.canary import Answers
 from odyssey.deciding.decide import STEADY_SECONDS, Decisions, decide
 from odyssey.deciding.needs import HELD
 from odyssey.deciding.outlook import NodeSeen
-from odyssey.model.revisions import DONE, FAILED, PAUSED
-from odyssey.planning.goals import HostGoal, RestartGoal, RetireGoal, ScaleGoal, StartGoal, WithdrawGoal, plan
+from odyssey.model.revisions import BAD, DONE, FAILED, PAUSED, UNDOING
+from odyssey.planning.goals import (
+    HostGoal,
+    RestartGoal,
+    RetireGoal,
+    RolloutGoal,
+    ScaleGoal,
+    StartGoal,
+    WithdrawGoal,
+    plan,
+)
 from odyssey.planning.steps import PlanRefused
 from tests.unit.deciding.cluster import THEN, UNKEPT, Cluster
 from tests.unit.planning.wishes import apply_platform, remove_nodes, scale_network
@@ -345,3 +354,12 @@ def test_no_repair_waits_for_a_standby_node_that_its_agent_does_not_know() -> No
     cluster.seen = {"shop-app-4": UNKEPT, "shop-app-1": NodeSeen(healthy=False, failures=99)}
     cluster.go(10)
     assert len(cluster.world.state.admitted("shop/app")) == 3
+
+
+def test_an_undo_that_was_paused_still_tells_why_it_began(cluster: Cluster) -> None:
+    cluster.world.reach(RestartGoal("shop", "app", 1))
+    cluster.world.reach(RolloutGoal("shop", "app", UNDOING, judged=True, reason="it ends", revision=2, outcome=BAD))
+    for state in (PAUSED, UNDOING):
+        cluster.world.reach(RolloutGoal("shop", "app", state, judged=True))
+    cluster.settle()
+    assert cluster.world.state.rollout("shop/app").reason == "it ends"
