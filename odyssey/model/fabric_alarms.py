@@ -27,9 +27,10 @@ def controllers(sight: Sight) -> Iterator[Alarm]:
     present = sorted(name for name in sight.connected if is_controller(name))
     still = "; the switches go on as they are, and nothing can be changed"
     if not present:
+        refused = (one.partition("/")[2] for one in sight.refused)
         yield Alarm(
             Severity.CRITICAL, CONTROLLER, f"no controller is connected{still}",
-            _RESTART_CONTROLLER,
+            _way_back(sight, *filter(is_controller, (*sight.left, *refused))),
             min((when for name, when in sight.left.items() if is_controller(name)), default=None),
         )  # fmt: skip
         return
@@ -44,7 +45,13 @@ def controllers(sight: Sight) -> Iterator[Alarm]:
     for name, when in sight.left.items():
         if is_controller(name) and name not in present:
             text = f"{name} is away; nobody takes over if the next one fails"
-            yield Alarm(Severity.MAJOR, f"controller/{name}", text, _RESTART_CONTROLLER, when)
+            yield Alarm(Severity.MAJOR, f"controller/{name}", text, _way_back(sight, name), when)
+
+
+def _way_back(sight: Sight, *names: str) -> str:
+    """What to do about controllers that are away: no restart helps one whose certificate is refused."""
+    ways = [sight.shut_out(CONTROLLER, name) or _RESTART_CONTROLLER for name in sorted(names)]
+    return "; or ".join(dict.fromkeys(ways)) or _RESTART_CONTROLLER
 
 
 # Switches, ports and cables

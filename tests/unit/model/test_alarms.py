@@ -434,3 +434,9 @@ def test_a_threshold_without_its_value_is_told_unless_a_host_explains_it() -> No
     assert one(sight(blind=blind)).text == "shop/app scales blind, and does not shrink: nobody publishes event.orders"
     others = {host: told for host, told in sight().agents.items() if host != "h1"}
     assert one(sight(blind=blind, connected=only(*others), agents=others)).subject == "host/h1"
+
+
+def test_a_controller_that_is_shut_out_needs_a_certificate_and_no_restart() -> None:
+    refused = {"controller/controller": "it was revoked; join again"}
+    found = one(sight(connected=frozenset({"h1", "h2", "h3"}), fabric={}, refused=refused))
+    assert found.remedy == "it was revoked; join again"
