@@ -257,6 +257,7 @@ def _network_alarms(sight: Sight, nodes: Iterable[Json], platform: str | None = 
             yield from _restarted(sight, by_network[key])
             yield from _missing(sight, key)
             yield from _blind(sight, key)
+            yield from _weightless(sight, key)
 
 
 def _sick(sight: Sight, key: str, nodes: Iterable[Json]) -> Iterator[Alarm]:
@@ -339,6 +340,13 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     elif (ready := phases.count(STANDBY)) < scale.get("standby", 0) and wanted:
         text = f"{key} has {ready} of {plural(scale['standby'], 'standby node')}{because(why)}"
         yield Alarm(Severity.MINOR, f"network/{key}", text, remedy)
+
+
+def _weightless(sight: Sight, key: str) -> Iterator[Alarm]:
+    nodes = [node for node in sight.nodes_of(key) if node["phase"] == ADMITTED]
+    if nodes and "service" in _defined(sight, key) and all(node.get("weight") == 0 for node in nodes):
+        text = f"the service address of {key} takes no new connection: all of its nodes have weight 0"
+        yield Alarm(Severity.CRITICAL, f"network/{key}", text, f"odysseyctl node weight {nodes[0]['node']} 100")
 
 
 def _blind(sight: Sight, key: str) -> Iterator[Alarm]:

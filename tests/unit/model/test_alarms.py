@@ -440,3 +440,12 @@ def test_a_controller_that_is_shut_out_needs_a_certificate_and_no_restart() -> N
     refused = {"controller/controller": "it was revoked; join again"}
     found = one(sight(connected=frozenset({"h1", "h2", "h3"}), fabric={}, refused=refused))
     assert found.remedy == "it was revoked; join again"
+
+
+def test_a_service_whose_nodes_all_have_weight_0_is_lost() -> None:
+    state = documents()
+    state["platform/shop"]["networks"]["lb"]["service"] = {"address": "172.16.10.1"}
+    state["node/shop-lb-1"]["weight"] = 0
+    assert alarms_of(sight(documents=state)) == ()
+    state["node/shop-lb-2"]["weight"] = 0
+    assert one(sight(documents=state)).remedy == "odysseyctl node weight shop-lb-1 100"
