@@ -29,6 +29,16 @@ def cut_off(
     return None
 
 
+def parted(before: Fabric, after: Fabric) -> tuple[str, str] | None:
+    """Two switches of both fabrics between which only the first has a way; None if there are none."""
+    was, now = parts(before, set()), parts(after, set())
+    firsts: dict[str, str] = {}
+    for name in sorted(was.keys() & now.keys()):
+        if now[first := firsts.setdefault(was[name], name)] != now[name]:
+            return first, name
+    return None
+
+
 def _reached(part_of: Mapping[str, str], switches: Set[str]) -> frozenset[str]:
     """The parts of the fabric on which a station hangs."""
     return frozenset(part_of[name] for name in switches if name in part_of)

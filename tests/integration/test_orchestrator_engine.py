@@ -204,6 +204,14 @@ async def test_an_inventory_tells_of_a_port_that_a_connected_switch_lacks(world:
     assert note.startswith("the switches have no port sw1:4 (hosts.h4.attachments[0]),")
 
 
+async def test_an_inventory_tells_that_it_takes_the_last_way_between_switches(world: World) -> None:
+    await world.call("setInventory", "a", {"document": inventory(3)})
+    document = inventory(3)
+    document["fabric"]["links"] = []
+    (note,) = (await world.call("setInventory", "b", {"document": document}, dryRun=True))["plan"]["notes"]
+    assert note.startswith("no link leads from sw1 to sw2 any more")
+
+
 async def test_a_first_apply_that_starts_no_node_leaves_nothing(world: World) -> None:
     await world.call("setInventory", "inventory", {"document": inventory(3)})
     before = set(world.view.documents)

@@ -14,6 +14,7 @@ from odyssey.model.places import known_places
 from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import ALL_PLATFORMS, Builder
+from odyssey.planning.cut import parted
 from odyssey.planning.documents import intent
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.goals.maintenance import follow
@@ -37,6 +38,11 @@ class InventoryGoal(Goal):
         if absent := listed(absent_ports(inventory, builder.now)):
             way = "name each port by its OpenFlow number"
             builder.notes.append(f"the switches have no port {absent}, so nothing passes there; {way}")
+        if before is not None and (apart := parted(before.fabric, inventory.fabric)):
+            builder.notes.append(
+                f"no link leads from {apart[0]} to {apart[1]} any more: "
+                "a host or border that uses the one does not reach those that use the other"
+            )
         if before is None or before.document != self.document:
             draft = Draft("set the inventory", RETURN)
             draft.change("inventory", self.document)
