@@ -136,12 +136,14 @@ def _missing(snapshot: Snapshot, names: Iterable[str], home: str | None, holders
     assert snapshot.inventory is not None
     if home is None:
         return f"on {' and '.join(holders)} (odysseyctl volume rm removes one)" if holders else None
+    others = listed(host for host in holders if host != home)
+    old = f" (an old copy is on {others})" if others else ""
     if home not in snapshot.inventory.hosts:
-        return f"on {home}, which is not in the inventory"
+        return f"on {home}, which is not in the inventory{old}"
     if home not in snapshot.present:
         return f"on {home}, which is not connected"
     volumes = snapshot.volumes_of(home)
-    return f"removed from {home} by somebody" if volumes is not None and not volumes.keys() & set(names) else None
+    return f"removed from {home} by somebody{old}" if volumes is not None and not volumes.keys() & set(names) else None
 
 
 def uncovered(network: Network, snapshot: Snapshot) -> tuple[str, ...]:

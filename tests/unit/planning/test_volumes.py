@@ -115,6 +115,12 @@ def test_every_volume_that_is_missing_is_told() -> None:
     assert {detail[:15] for detail in told(plan(lost, ScaleGoal("shop", "db", 3), NEW)).values()} == {"+ new and empty"}
 
 
+def test_the_old_copy_of_a_volume_that_is_gone_is_named() -> None:
+    state = seen(stopped().state, {"h2": {DATA: Volume("shop-db-1", "shop/db", "/data")}})
+    with pytest.raises(PlanRefused, match=r"removed from h1 by somebody \(an old copy is on h2\)"):
+        plan(state, ScaleGoal("shop", "db", 1))
+
+
 def test_an_agent_that_does_not_tell_its_volumes_is_trusted_with_what_was_decided() -> None:
     world = stopped()
     silent = {host: replace(held, volumes=None) for host, held in world.state.holdings.items()}
