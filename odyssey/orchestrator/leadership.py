@@ -39,6 +39,8 @@ FREED_SECONDS = 1.0
 """How long to wait until transactions have ended that wait for nobody any more."""
 JOINT_SECONDS = 15.0
 """How long a commit that several networks share waits for an agent that is away: enough for a restart of it."""
+HUNG_SECONDS = 60.0
+"""And for one that is connected: it may be busy with many nodes, or its engine or its disk hangs."""
 SYNC_SECONDS = 60.0
 """How long a controller has to check the documents that bring it up to date."""
 
@@ -382,12 +384,13 @@ class Leadership:
         return "it is not required; it is brought up to date when it answers again"
 
     def _holds_up(self, tx: str, agent: str, now: float) -> str | None:
-        """Why nobody waits for an agent that is away. A host that serves is never lost, so only this ends it."""
+        """Why nobody waits for an agent that is away or hangs. A host that serves is never lost."""
         entry = self._view.entries.get(tx)
         shared = is_joint(tx.rpartition(".")[0]) and entry is not None and entry.record.state == "committed"
-        if not shared or agent in self._hub.connected("agent") or now - self._awaited[tx, agent] < JOINT_SECONDS:
+        how, limit = ("hangs", HUNG_SECONDS) if agent in self._hub.connected("agent") else ("is away", JOINT_SECONDS)
+        if not shared or now - self._awaited[tx, agent] < limit:
             return None
-        return "it is away, and nodes of other hosts share the transaction; it carries out its part when it is back"
+        return f"it {how}, and nodes of other hosts share the transaction; it carries out its part when it is back"
 
     def _away(self, name: str, now: float) -> bool:
         if name in self._present() or (self._leader is not None and name == self._leader.name):

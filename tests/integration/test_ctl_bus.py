@@ -114,20 +114,21 @@ async def test_a_transaction_is_aborted_before_its_decision_and_not_after(shop: 
     await shop.run("tx", "abort", "nothing", code=3)
 
 
-async def test_starts_that_share_a_transaction_do_not_wait_for_an_agent_that_is_away(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("agent_is", ["away", "connected"])
+async def test_starts_that_share_a_transaction_do_not_wait_for_an_agent_that_is_away_or_hangs(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, agent_is: str
 ) -> None:
     monkeypatch.setattr(joining, "LARGE", 0)
     monkeypatch.setattr(joining, "APART", 1)
     monkeypatch.setattr(joining, "missing", lambda *_: None)  # the database has only just begun to serve
-    monkeypatch.setattr(leadership, "JOINT_SECONDS", 0.0)
-    orchestra, stuck = desk.orchestra, list[str]()
+    monkeypatch.setattr(leadership, "JOINT_SECONDS" if agent_is == "away" else "HUNG_SECONDS", 0.0)
+    orchestra, stuck, woken = desk.orchestra, list[str](), asyncio.Event()
     agent, commit = orchestra.members["h3"], orchestra.members["h3"].commit
 
     async def hanging(tx: Any, stage: str) -> Any:
         if tx.id.startswith("joint-") and not stuck:
             stuck.append(tx.id)
-            await asyncio.Event().wait()
+            await woken.wait()
         return await commit(tx, stage)
 
     async def finished() -> bool:
@@ -140,9 +141,12 @@ async def test_starts_that_share_a_transaction_do_not_wait_for_an_agent_that_is_
     system = {"platform": "shop", "Network": {"name": "app", "Node": {"count": 3}}}
     await orchestra.ask("service.call", SYSServiceID="addNode", id="more", data=[{"System": system}])
     await until(lambda: stuck, "the agent has voted")
-    await orchestra.leave("h3")
+    if agent_is == "away":
+        await orchestra.leave("h3")
     await until(finished, "the transaction holds nothing any more")
-    await orchestra.join("h3")
+    if agent_is == "away":
+        await orchestra.join("h3")
+    woken.set()
     await until(lambda: (stuck[0], "commit", "admit") in agent.seen, "the agent has done its part")
     with pytest.raises(RpcError, match="like those of odysseyd"):
         await orchestra.serve("addPlatform", "joint-" + "0" * 12, {"document": PLATFORM})
