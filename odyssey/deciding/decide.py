@@ -38,6 +38,7 @@ from odyssey.planning.goals import (
     TellGoal,
     WithdrawGoal,
 )
+from odyssey.planning.revise import replaced
 from odyssey.planning.targets import fresh
 from rdmp.texts import plural
 
@@ -428,5 +429,7 @@ def _closed(outlook: Outlook) -> Iterator[Decision]:
         whole = all(len(state.admitted(key)) >= state.networks[key].count for key in keys)
         if not keys or not whole or any(state.rollout(key).state != DONE for key in keys) or held & state.reserved:
             continue
+        if replaced(state, platform):
+            continue  # its update was undone, and would come again with the document
         reason = f"the old nodes of {name} have gone, and what only they needed can be closed"
         yield Decision(ApplyGoal(platform.document, {}), reason, f"close {name}")

@@ -409,8 +409,8 @@ class Engine:
                 if loud is not None and step.required:
                     return End("failed", {"code": "not_quiet", "message": f"{step.title}: {loud}"})
                 continue
-            if isinstance(step, WatchStep):
-                return await self._follow(work, step)
+            if isinstance(step, WatchStep):  # odysseyd would wait for itself to close what old nodes needed
+                return End() if work.own and step.networks else await self._follow(work, step)
             if isinstance(step, FetchStep):
                 if failed := await self._runner.fetch(number, step, work.tell):
                     reasons = "; ".join(_of(host, why) for host, why in sorted(failed.items()))

@@ -14,6 +14,7 @@ from odyssey.model.sight import NO_MACHINE
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.operations import listed
+from odyssey.planning.revise import replaced
 from odyssey.planning.sparing import needed
 from odyssey.planning.steps import WatchStep
 from odyssey.planning.volumes import shares
@@ -56,6 +57,8 @@ def _rollout(snapshot: Snapshot, key: str, revision: int, why: str | None) -> St
     nodes = snapshot.admitted(key)
     have = sum(node.revision == rollout.wanted for node in nodes)
     text = f"{rollout.state}, {have} of {plural(len(nodes), 'node')} have revision {rollout.wanted}"
+    if rollout.state == DONE and _departs(snapshot, key.partition("/")[0]):
+        return Standing(key, f"{text}; what the last document takes away stays until the next platform apply", True)
     if rollout.state == DONE:
         return Standing(key, text, not _closes(snapshot, key.partition("/")[0]))
     if rollout.state == FAILED:
@@ -64,6 +67,12 @@ def _rollout(snapshot: Snapshot, key: str, revision: int, why: str | None) -> St
         text += f"; {rollout.reason}"
         return Standing(key, text, True, f"the rollout of {key} is paused: {rollout.reason}", waits=True, code="paused")
     return Standing(key, f"{text}; {why}" if why else text, False)
+
+
+def _departs(snapshot: Snapshot, platform: str) -> bool:
+    """Whether something is still to be closed by a document of which some nodes are not made, nor will be."""
+    wanted = snapshot.wanted.get(platform)
+    return wanted is not None and any(snapshot.rollout(key).state == DONE for key in replaced(snapshot, wanted))
 
 
 def _closes(snapshot: Snapshot, platform: str) -> bool:

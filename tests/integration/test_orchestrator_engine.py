@@ -19,6 +19,7 @@ from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.steps import Outcome
+from odyssey.planning.goals import ApplyGoal
 from odyssey.planning.steps import TransactionStep
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.sqlite import SqliteStore
@@ -444,6 +445,13 @@ async def test_starts_that_failed_together_speak_against_nobody_and_are_tried_on
     await world.decide()
     assert [title.count("shop-") for title in titles[joining.APART :]] == [1, 1]
     assert set((await world.decider.look()).tries) == {"shop/n1/1"}
+
+
+async def test_odysseyd_does_not_watch_a_rollout_that_it_has_begun_itself(world: World) -> None:
+    await world.apply(platform({"app": network(1)}))
+    goal = ApplyGoal(platform({"app": network(1, environment={"V": "2"})}), {})
+    answer = await asyncio.wait_for(world.engine.pursue(goal, "old nodes have gone", "odysseyd"), PATIENCE)
+    assert answer["state"] == "done"
 
 
 async def test_a_host_that_is_given_up_is_waited_for_by_nobody(world: World) -> None:

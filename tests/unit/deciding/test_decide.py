@@ -17,13 +17,15 @@ from odyssey.planning.goals import (
     HostGoal,
     RestartGoal,
     RetireGoal,
+    RevisionGoal,
     RolloutGoal,
     ScaleGoal,
     StartGoal,
     WithdrawGoal,
     plan,
 )
-from odyssey.planning.steps import PlanRefused
+from odyssey.planning.steps import PlanRefused, WatchStep
+from odyssey.planning.watching import stands
 from tests.unit.deciding.cluster import THEN, UNKEPT, Cluster
 from tests.unit.planning.wishes import apply_platform, remove_nodes, scale_network
 from tests.unit.planning.worlds import Json, World, network, opening, platform, running, snapshot
@@ -363,3 +365,24 @@ def test_an_undo_that_was_paused_still_tells_why_it_began(cluster: Cluster) -> N
         cluster.world.reach(RolloutGoal("shop", "app", state, judged=True))
     cluster.settle()
     assert cluster.world.state.rollout("shop/app").reason == "it ends"
+
+
+@pytest.mark.parametrize("undone", ["by hand", "by itself"])
+def test_what_was_undone_does_not_come_again_with_the_closing_of_old_ports(cluster: Cluster, undone: str) -> None:
+    document = shop(environment={"V": "2"})
+    document["networks"]["app"]["dependsOn"]["db"] = opening(5433)
+    cluster.world.wish(apply_platform(document))
+    if undone == "by hand":
+        cluster.go(3)
+        cluster.world.reach(RevisionGoal("shop", "app", 1))
+    else:
+        cluster.breaks = lambda goal: goal.revision == 2
+        cluster.settle()
+        cluster.world.reach(RestartGoal("shop", "app", 1))
+    asked = cluster.world.state.rollout("shop/app").to
+    cluster.settle()
+    assert cluster.revisions() == {asked}
+    (found,) = stands(cluster.world.state, WatchStep({"shop/app": asked}), {})
+    assert found.over and found.error is None and "until the next platform apply" in found.text
+    cluster.world.wish(apply_platform(shop()))
+    assert not cluster.world.state.wanted
