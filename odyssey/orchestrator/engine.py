@@ -304,7 +304,7 @@ class Engine:
         if end.state == "failed" and not end.final and (atomic or goal.leaves_a_shell(before, self._view.documents)):
             undone = await self._undo(work, goal.undone(before))
             error = {**(error or {}), "undone": undone is None, "undo": undone}
-        answer = self._answer(work, planned, end.state, error)
+        answer = work.answer(self._view, planned, end.state, error)
         await self._calls.end(work.call, end.state, answer)
         return answer
 
@@ -478,20 +478,6 @@ class Engine:
         if lends:
             work.outdated |= await self.locks.reclaim(work.call.id)
         return outcome
-
-    def _answer(self, work: Work, planned: Plan, state: str, error: Mapping[str, Any] | None) -> Mapping[str, Any]:
-        call = work.call
-        records = [self._view.entries[tx].record for tx in call.transactions if tx in self._view.entries]
-        touched = {key for record in records for key in record.changes if key.startswith("node/")}
-        standing = (self._view.documents.get(key) for key in sorted(touched))
-        answer: dict[str, Any] = {
-            **work.workflow(planned, state, self._view.index),
-            "nodes": [node for node in standing if node is not None],
-            "transactions": self._view.summaries(call.transactions),
-        }  # fmt: skip
-        if error is not None:
-            answer["error"] = error
-        return answer
 
 
 def _of(host: str, why: str) -> str:

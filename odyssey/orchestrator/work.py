@@ -12,6 +12,7 @@ from odyssey.orchestrator.calls import Call
 from odyssey.orchestrator.steps import Outcome
 from odyssey.planning.steps import Plan
 from odyssey.services import Wish
+from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
 
 MayHearOf = Callable[[str], bool]
@@ -84,6 +85,21 @@ class Work:
             "id": self.call.id, "state": state, "index": index, "trigger": {**trigger, "by": self.call.subject},
             "plan": planned.to_json(),
         }  # fmt: skip
+
+    def answer(self, view: StateView, planned: Plan, state: str, error: Mapping[str, Any] | None) -> Mapping[str, Any]:
+        """What the call answers at its end."""
+        call = self.call
+        records = [view.entries[tx].record for tx in call.transactions if tx in view.entries]
+        touched = {key for record in records for key in record.changes if key.startswith("node/")}
+        standing = (view.documents.get(key) for key in sorted(touched))
+        answer: dict[str, Any] = {
+            **self.workflow(planned, state, view.index),
+            "nodes": [node for node in standing if node is not None],
+            "transactions": view.summaries(call.transactions),
+        }  # fmt: skip
+        if error is not None:
+            answer["error"] = error
+        return answer
 
     async def watch(self, listener: Listener) -> Mapping[str, Any]:
         """Pass progress on until the work ends; a watcher that leaves does not stop the work."""
