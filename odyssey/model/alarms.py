@@ -334,6 +334,8 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
         remedy = "wait until its old nodes have gone, or raise the quota in the inventory; odysseyctl quota ls"
     elif "deciding resume" in why:
         remedy = f"odysseyctl rollout status {key} tells more; then odysseyctl deciding resume"
+    if "did not become healthy within" in why:
+        remedy = f"if it needs longer, as a database that recovers does, apply a higher health.deadline; else {remedy}"
     if (found := phases.count(ADMITTED)) < wanted:
         severity = Severity.MAJOR if found else Severity.CRITICAL
         yield Alarm(severity, f"network/{key}", f"{key} has {found} of {plural(wanted, 'node')}{because(why)}", remedy)

@@ -270,8 +270,10 @@ class Snapshot:
             document = (self.platforms.get(network.platform) or self.coming[network.platform]).document
             declared = document["networks"][network.name]
             kept = {part: value for part, value in declared.items() if part not in TEMPLATE}
-            network = Network.parse(network.platform, network.name, {**kept, **revision.template}, network.served)
-            network = replace(network, image_id=revision.image_id, secret_versions=revision.secrets)
+            old = Network.parse(network.platform, network.name, {**kept, **revision.template}, network.served)
+            # How long a start takes depends on the data too, which is the same for every revision.
+            health = {**old.health, "deadline": max(old.health["deadline"], network.health["deadline"])}
+            network = replace(old, health=health, image_id=revision.image_id, secret_versions=revision.secrets)
         self._made[name] = replace(network, revision=number)
         return self._made[name]
 

@@ -449,3 +449,10 @@ def test_a_service_whose_nodes_all_have_weight_0_is_lost() -> None:
     assert alarms_of(sight(documents=state)) == ()
     state["node/shop-lb-2"]["weight"] = 0
     assert one(sight(documents=state)).remedy == "odysseyctl node weight shop-lb-1 100"
+
+
+def test_a_start_that_was_cut_short_is_told_with_the_setting_that_gives_it_time() -> None:
+    state = documents()
+    del state["node/shop-db-1"]
+    why = "the next node is started after a pause, for 1 failed: it did not become healthy within 30 s"
+    assert "health.deadline" in one(sight(documents=state, waits={"shop/db": why})).remedy

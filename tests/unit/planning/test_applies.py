@@ -198,3 +198,17 @@ def test_a_plan_tells_of_a_network_that_goes_only_after_an_update() -> None:
     back["networks"]["app"]["environment"] = {"NEW": "yes"}
     spared = [(one.op, one.name) for one in world.wish(apply_platform(back)).changes if "no longer" in one.detail]
     assert spared == [("~", "shop/db"), ("~", "shop/app -> shop/db")]
+
+
+def test_a_longer_deadline_counts_also_for_the_revision_that_an_undo_brings_back_and_a_shorter_does_not() -> None:
+    def deadline_before(seconds: int) -> float:
+        world, document = running(), shop()
+        health = {"type": "tcp", "port": 5432, "deadline": seconds}
+        document["networks"]["db"] |= {"environment": {"NEW": "1"}, "health": health}
+        world.carry_out(plan(world.state, apply_platform(document).goal(world.state)).steps[0])
+        before = world.state.made("shop/db")
+        assert before is not None and (before.revision, world.state.rollout("shop/db").to) == (1, 2)
+        return float(before.health["deadline"])
+
+    assert deadline_before(500) == 500
+    assert deadline_before(5) > 5
