@@ -156,10 +156,15 @@ class Listed:
 
     @property
     def node(self) -> str | None:
-        """The node that it belongs to, None for one in the pool."""
-        if self.role == SANDBOX:
-            return self.name.removesuffix(f".{SANDBOX}")
-        return self.labels.get(NODE)
+        """The node that it belongs to, None for one in the pool and for a copy."""
+        return node_of(self.name, self.labels)
+
+
+def node_of(name: str, labels: Mapping[str, str]) -> str | None:
+    """The node of a container. Labels alone do not tell: `docker commit` hands them on to whatever runs that image."""
+    if labels.get(ROLE) in (SANDBOX, POOL):
+        return name.removesuffix(f".{SANDBOX}") if name.endswith(f".{SANDBOX}") else None
+    return name if labels.get(NODE) == name else None
 
 
 def sandbox_name(node: str) -> str:

@@ -12,7 +12,7 @@ from typing import Any, Literal
 import docker.errors
 import requests
 
-from agents.docker.containers import NODE, POOL, ROLE, SANDBOX, Owner, sandbox_name
+from agents.docker.containers import POOL, ROLE, SANDBOX, Owner, node_of
 from agents.docker.engine import DockerEngine, DockerError
 from agents.driver import NodeEvent
 
@@ -30,11 +30,9 @@ _log = logging.getLogger(__name__)
 def parse(event: Mapping[str, Any]) -> NodeEvent | None:
     """Read one event of GET /events; None if it does not concern a node."""
     attributes: Mapping[str, str] = (event.get("Actor") or {}).get("Attributes") or {}
-    name, role = attributes.get("name", ""), attributes.get(ROLE)
-    sandbox = role == SANDBOX or (role == POOL and name.endswith(sandbox_name("")))
-    node = name.removesuffix(sandbox_name("")) if sandbox else attributes.get(NODE, "")
-    if not node or (role == POOL and not sandbox):
+    if (node := node_of(attributes.get("name", ""), attributes)) is None:
         return None
+    sandbox = attributes.get(ROLE) in (SANDBOX, POOL)
     kind = _KINDS.get(event.get("Action", ""))
     return None if kind is None else NodeEvent(kind, node, sandbox, int(attributes.get("exitCode", "0")))
 

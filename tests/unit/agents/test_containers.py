@@ -265,3 +265,10 @@ async def test_commands_that_hang_keep_no_other_from_running(monkeypatch: pytest
     ended.set()
     assert all(await hanging)
     engine.close()
+
+
+@pytest.mark.parametrize("role", ["workload", "sandbox"])
+def test_a_copy_with_the_labels_of_a_node_is_no_node(role: str) -> None:
+    labels = OWNER.labels(role, "a-b-1", "t1")
+    assert listed("debugging", labels).node is None
+    assert parse(event("die", "debugging", labels)) is None
