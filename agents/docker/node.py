@@ -216,7 +216,7 @@ class NodeContainers:
         if spec.is_task and workload is not None and workload.tx == tx and not spec.idle:
             await self._keep_log(node, workload.id)
         await self._unplug(node, next((one for one in mine if one is sandbox), None))
-        await together(*(self._engine.remove(one.id) for one in mine))
+        await together(*(self._remove(one) for one in mine))
         if claimed or mine:  # or else the node was removed in order, and its volumes outlive it
             await self._volumes.discard(node, tx, kept)
         # Without a claim the folder was left by a crash before the claim was written, or after it was removed.
@@ -235,14 +235,26 @@ class NodeContainers:
             if workload.status in _ALIVE:
                 killed = await self._stop(workload, grace)
             await self._keep_log(node, workload.id)
-            await self._engine.remove(workload.id)
+            await self._remove(workload)
             if nameless := sorted(name for name in workload.volumes.values() if is_nameless(name)):
                 _log.warning("node %s leaves volumes that Docker named and nobody lists: %s", node, ", ".join(nameless))
         if sandbox is not None:
             await self._unplug(node, sandbox)
-            await self._engine.remove(sandbox.id)
+            await self._remove(sandbox)
         await self._forget(node)
         return Stopped(kept, killed)
+
+    async def _remove(self, container: Container) -> None:
+        """Remove a container. A dead one, whose files the engine cannot delete, never runs again: it gives way."""
+        try:
+            await self._engine.remove(container.id)
+        except DockerError as error:
+            left = None if error.unreachable else await self._ours(container.id)
+            if left is None or left.status != "dead":
+                raise
+            aside = f"{container.name}.dead-{container.id[:12]}"
+            await self._engine.run(f"rename container {container.name}", lambda api: api.rename(container.id, aside))
+            _log.warning("%s; once that is mended: docker rm %s", error, aside)
 
     async def _stop(self, workload: Container, grace: float | None) -> float | None:
         """Ask a workload to end; returns the seconds after which it was killed, None if it ended by itself."""
@@ -379,7 +391,7 @@ class NodeContainers:
         if joined:
             actions.append(f"stopped the workload, which was in another network namespace{how}")
             return await self.find(workload.name)
-        await self._engine.remove(workload.id)
+        await self._remove(workload)
         actions.append(f"removed the workload, which belonged to another sandbox{how}")
         return None
 

@@ -9,6 +9,7 @@ import threading
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -272,3 +273,18 @@ def test_a_copy_with_the_labels_of_a_node_is_no_node(role: str) -> None:
     labels = OWNER.labels(role, "a-b-1", "t1")
     assert listed("debugging", labels).node is None
     assert parse(event("die", "debugging", labels)) is None
+
+
+async def test_a_container_that_cannot_be_removed_gives_up_its_name_only_if_it_is_dead() -> None:
+    state, labels = {"Status": "running"}, OWNER.labels("workload", "a-b-1", "t1")
+    document = {"Id": "1", "Name": "/a-b-1", "Config": {"Labels": labels}, "State": state, "HostConfig": {}}
+    client, engine, other = Mock(), AsyncMock(), AsyncMock()
+    engine.inspect.side_effect = {"a-b-1": document, "1": document}.get
+    engine.remove.side_effect = DockerError("device or resource busy", 500)
+    engine.run.side_effect = lambda _, call: call(client)
+    nodes = NodeContainers(engine, OWNER, other, Mock(), Mock(), other, other, Policy(), 1.0, other)
+    with pytest.raises(DockerError, match="busy"):
+        await nodes.remove("a-b-1", None)
+    state["Status"] = "dead"
+    await nodes.remove("a-b-1", None)
+    client.rename.assert_called_once_with("1", "a-b-1.dead-1")
