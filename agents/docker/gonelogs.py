@@ -77,6 +77,11 @@ def _length(raw: bytes, place: int) -> int:
     return HEADER + int.from_bytes(raw[place + 4 : place + HEADER], "big")
 
 
+def time_of(frame: bytes) -> str:
+    """When a line was printed; such texts sort by time."""
+    return frame[HEADER:].partition(b" ")[0].decode("ascii", "replace")
+
+
 def _within(frame: bytes, window: Window) -> bool:
-    moment = frame[HEADER:].partition(b" ")[0].decode("ascii", "replace")
+    moment = time_of(frame)
     return (window.since is None or moment >= window.since) and (window.until is None or moment <= window.until)

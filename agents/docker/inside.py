@@ -16,7 +16,7 @@ from agents.attached import Attached, Wish
 from agents.docker.commands import Commands
 from agents.docker.engine import DockerEngine, DockerError
 from agents.docker.errors import for_people
-from agents.docker.gonelogs import BYTES, GoneLogs, last
+from agents.docker.gonelogs import BYTES, GoneLogs, frames, last, time_of
 from agents.docker.idle import as_program
 from agents.docker.wire import Request, exchange
 from agents.driver import NodeError
@@ -72,8 +72,24 @@ class DockerInside(Inside):
                 if kept:
                     yield kept
                 return
-            async for piece in self._read_log(node, await self._container(node), window):
+            read = self._read_log if window.follow or window.tail == 0 else self._whole_log
+            async for piece in read(node, await self._container(node), window):
                 yield piece
+
+    async def _whole_log(self, node: str, container: str, window: Window) -> AsyncGenerator[bytes, None]:
+        """Raises NodeError if the newest line does not come: the engine ends at a damaged one, without a word."""
+        end = b"".join([piece async for piece in self._read_log(node, container, replace(window, tail=1))])
+        reached, rest = "", b""
+        async for piece in self._read_log(node, container, window):
+            yield piece
+            whole = list(frames(rest := rest + piece))
+            reached, rest = max([reached, *map(time_of, whole)]), rest[sum(map(len, whole)) :]
+        # With an end and a tail, newer lines may have pushed all others out meanwhile.
+        if reached < time_of(end) and (window.until is None or window.tail is None):
+            raise NodeError(
+                f"the log of node {node} breaks off before its last line, as one does that a power cut or a full disk"
+                " has damaged; a --tail that is small enough shows what came later"
+            )
 
     async def _read_log(self, node: str, container: str, window: Window) -> AsyncGenerator[bytes, None]:
         query: dict[str, str | int] = {"stdout": 1, "stderr": 1, "timestamps": 1, "follow": int(window.follow)}
