@@ -290,6 +290,9 @@ def _healed(sight: Sight, node: Json, *, runs: bool) -> str:
     look = f"odysseyctl explain {name}, odysseyctl logs {name}"
     if is_unkept(sight, node):
         return f"its agent does not know it: odysseyctl rollout restart {_key(node)}"
+    last = sight.seen(node).get("lastMishap")
+    if last and last.get("ended") and sight.now - _seconds(last["when"]) < RESTART_SECONDS:
+        look += f"; if a stale pid file or the like ends it again and again: odysseyctl rollout restart {_key(node)}"
     if not runs:
         return f"{look}; its agent goes on trying"
     if sight.hung:  # and takes the packets of programs that are well

@@ -456,3 +456,9 @@ def test_a_start_that_was_cut_short_is_told_with_the_setting_that_gives_it_time(
     del state["node/shop-db-1"]
     why = "the next node is started after a pause, for 1 failed: it did not become healthy within 30 s"
     assert "health.deadline" in one(sight(documents=state, waits={"shop/db": why})).remedy
+
+
+def test_a_program_that_ends_at_each_start_is_told_with_what_gives_it_a_new_container() -> None:
+    ending = {"healthy": False, "lastMishap": {"when": rfc3339(NOW - 5), "reason": "exit code 1", "ended": True}}
+    found = one(sight(agents={**sight().agents, "h1": observed("h1", shop_app_1=ending)}))
+    assert "odysseyctl rollout restart shop/app" in found.remedy
