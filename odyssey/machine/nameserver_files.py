@@ -151,7 +151,11 @@ def dnsdist_conf(site: Site, places: Places) -> str:
     servers = [
         f"newServer{{address='{places.loopback}:{port}', pool='{view}', checkName='{site.zone}.', checkType='SOA'}}"
         for view, port in BACKEND_PORTS.items()
-    ] + [f"newServer{{address='{_at(one, DNS_PORT)}', pool='world', checkName='localhost.'}}" for one in site.forward]
+    ] + [
+        # A socket keeps the source address that it began with, which may have gone; the checks use new ones.
+        f"newServer{{address='{_at(one, DNS_PORT)}', pool='world', checkName='localhost.', reconnectOnUp=true}}"
+        for one in site.forward
+    ]
     world = "PoolAction('world')" if site.forward else "refuse"
     apexes = ", ".join(f"QNameRule('{zone}')" for zone in site.zones(INSIDE))
     newline = "\n"

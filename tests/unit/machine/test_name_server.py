@@ -65,3 +65,7 @@ def test_a_question_that_a_resolver_hands_back_does_not_go_round_for_ever() -> N
     assert "makeRule({'10.0.0.1', '192.0.2.13', '2001:db8::53', '127.0.0.1', '::1'}), onward, MaxQPSIPRule(" in before
     assert "addAction(circling, RCodeAction(DNSRCode.SERVFAIL))" in before
     assert "circling" not in dnsdist_conf(site_of(TOLD), Places())
+
+
+def test_a_resolver_that_is_back_is_asked_by_a_new_socket() -> None:
+    assert "reconnectOnUp=true" in dnsdist_conf(site_of(TOLD | {"forward": "10.0.0.1"}), Places())
