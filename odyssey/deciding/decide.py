@@ -332,10 +332,19 @@ def _goals(outlook: Outlook, network: Network, step: Move) -> Iterator[Decision]
     free = iter(fresh(state, network, sum(step.start.values())))
     for revision, count in sorted(step.start.items(), reverse=True):
         if _may_start(outlook, key, revision):
-            reason = _cause(outlook, network)
+            reason, patience = _cause(outlook, network), _patience(outlook, network, revision)
             for ordinal in islice(free, count):  # each by itself: the first that is ready serves first
                 name = node_name(*names, ordinal)
-                yield Decision(StartGoal(*names, (name,), reason, revision), reason, f"start {name}")
+                yield Decision(StartGoal(*names, (name,), reason, revision, patience), reason, f"start {name}")
+
+
+def _patience(outlook: Outlook, network: Network, revision: int) -> int:
+    """Each start on data has twice the time of the one that failed: a recovery that is cut short begins again.
+
+    Not a revision that has yet to prove itself: its undo would wait for that.
+    """
+    proven = network.stateful and revision == outlook.state.rollout(network.key).safe
+    return 1 << outlook.tried(network.key, revision).count if proven else 1
 
 
 def _is_bound(outlook: Outlook, key: str) -> bool:

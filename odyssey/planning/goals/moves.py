@@ -8,7 +8,7 @@ another one is withdrawn for it, and retired once nobody uses it any more.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from odyssey.model.naming import network_document, network_key, node_ordinal, platform_document
@@ -22,6 +22,9 @@ from odyssey.planning.nodes import Wanted, close, drain, retire, start, turn
 from odyssey.planning.operations import ADD, Draft
 from odyssey.planning.placement import Allocator
 from odyssey.planning.tasks import run_tasks
+
+LONGEST_DEADLINE = 3600
+"""Seconds; an agent takes no higher ``health.deadline`` (schema ``node-spec``)."""
 
 
 @dataclass(frozen=True)
@@ -54,11 +57,15 @@ class MoveGoal(NetworkGoal):
 
 @dataclass(frozen=True)
 class StartGoal(MoveGoal):
-    """These nodes stand by, made from a revision. Nobody waits for it: nothing that others may want is held."""
+    """These nodes stand by, made from a revision. Nobody waits for it: nothing that others may want is held.
+
+    They have `patience` times their ``health.deadline``.
+    """
 
     kind = "start"
     places = True
     revision: int
+    patience: int = 1
 
     def plan(self, builder: Builder) -> Iterable[str]:
         return _start(builder, [self])
@@ -68,6 +75,9 @@ def _start(builder: Builder, goals: Sequence[StartGoal]) -> set[str]:
     wanted, locks = list[Wanted](), set[str]()
     for goal in goals:
         network = goal.made(builder, goal.revision)
+        if goal.patience > 1:
+            deadline = min(goal.patience * network.health["deadline"], LONGEST_DEADLINE)
+            network = replace(network, health={**network.health, "deadline": deadline})
         new = (node_ordinal(goal.platform, goal.network, name) for name in goal.nodes if name not in builder.now.nodes)
         wanted += [(network, ordinal) for ordinal in new if ordinal is not None]
         # Whoever changes the platform just now does not know of this node, and may remove its network.

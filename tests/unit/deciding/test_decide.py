@@ -386,3 +386,17 @@ def test_what_was_undone_does_not_come_again_with_the_closing_of_old_ports(clust
     assert found.over and found.error is None and "until the next platform apply" in found.text
     cluster.world.wish(apply_platform(shop()))
     assert not cluster.world.state.wanted
+
+
+def test_each_try_of_a_node_with_data_has_twice_the_time_to_recover(cluster: Cluster) -> None:
+    def breaks(goal: StartGoal) -> bool:
+        step: Any = plan(cluster.world.state, goal).steps[-1]
+        times.append(step.participants[home]["prepare"]["start"][0]["health"]["deadline"])
+        return True
+
+    times: list[float] = []
+    home = cluster.world.state.nodes["shop-db-1"].host
+    cluster.world.reach(WithdrawGoal("shop", "db", ("shop-db-1",), "its host had no power", ill=True))
+    cluster.breaks = breaks
+    cluster.go(40, 30)
+    assert [one / times[0] for one in times] == [1, 2, 4, 8, 16]
