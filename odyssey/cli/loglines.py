@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 import re
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -18,6 +18,8 @@ from rdmp.rpc import RpcError
 
 LONGEST = 1024 * 1024
 """Bytes after which a line without end is printed in parts."""
+REMEMBERED = 20_000
+"""Frames of a log that are known when they come again."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -56,6 +58,28 @@ def after(at: str) -> str:
     return stamp(datetime.fromisoformat(whole) + timedelta(seconds=1))
 
 
+class _Repeats:
+    """After a rotation Docker may send the beginning of the new file twice to whoever follows.
+
+    The time alone does not tell a repeat: a clock may be set back.
+    """
+
+    def __init__(self) -> None:
+        self._seen: OrderedDict[int, None] = OrderedDict()
+        self._unfinished: dict[int, str | None] = {}
+
+    def is_new(self, number: int, at: str, text: str) -> bool:
+        """Take note of a frame. The parts of a long line have one time, and may be alike."""
+        key = hash((number, at, text))
+        if key in self._seen and at != self._unfinished.get(number):
+            return False
+        self._unfinished[number] = None if text.endswith("\n") else at
+        self._seen[key] = None
+        if len(self._seen) > REMEMBERED:
+            self._seen.popitem(last=False)
+        return True
+
+
 @dataclass(slots=True)
 class NodeLog:
     """The log of one node, and how far it was read: the time of the newest line, and whether the node has gone."""
@@ -68,12 +92,14 @@ class NodeLog:
     async def lines(self, wanted: Mapping[str, Any]) -> AsyncIterator[Line]:
         """The lines that the method `logs` gives with the parameters `wanted`. Raises RpcError."""
         params = {"node": self.node, **{key: value for key, value in wanted.items() if value is not None}}
-        frames = Frames()
+        frames, repeats = Frames(), _Repeats()
         begun: dict[int, Line] = {}
         async with self.client.stream("logs", params) as stream:
             while data := await stream.read():
                 for number, raw in frames.feed(data):
                     at, _, text = raw.decode("utf-8", "replace").partition(" ")
+                    if wanted.get("follow") and not repeats.is_new(number, at, text):
+                        continue
                     if (first := begun.pop(number, None)) is not None:  # the engine parts long lines
                         at, text = first.at, first.text + text
                     self.last = at
