@@ -148,15 +148,15 @@ def mentions(draft: Draft, names: Sequence[str], only: str | None = None) -> Ite
         for port in _hosts(pattern, f"{variable}={value}"):
             yield f"its variable {variable}", port or port_beside(draft.service["environment"], variable)
         if not _NO_HOST.search(variable) and set(names).intersection(re.split(r"[,;\s]+", value)):
-            yield f"its variable {variable}", None
+            yield f"its variable {variable}", port_beside(draft.service["environment"], variable)
     for where, text in draft.texts.items():
         for port in _hosts(pattern, text) if only in (None, where) else ():
             yield where, port
 
 
 def port_beside(environment: Mapping[str, str], variable: str) -> int | None:
-    """The port that goes with a host: ``SMTP_PORT`` for ``SMTP_HOST``."""
-    said = environment.get(HOST_VARIABLE.sub("PORT", variable), "")
+    """The port that goes with a host: ``SMTP_PORT`` for ``SMTP_HOST``, ``MASTER_PORT`` for ``MASTER``."""
+    said = environment.get(f"{variable}_PORT") or environment.get(HOST_VARIABLE.sub("PORT", variable), "")
     return int(said) if re.fullmatch(r"[0-9]{1,5}", said) and 0 < int(said) < 1 << 16 else None
 
 

@@ -60,6 +60,8 @@ def test_an_inspected_image_is_found_by_each_of_its_names(image: str) -> None:
         ("environment: {MQ_HOST: b}", "image: rabbitmq, ports: [15672]", ("15672/tcp", "5672/tcp")),
         ("environment: {MQ_HOST: b}", "image: rabbitmq, expose: [5671]", ("5671/tcp",)),
         ("environment: {MAIL_HOST: b, MAIL_PORT: 1025}", "image: b, ports: [8025]", ("8025/tcp", "1025/tcp")),
+        ("environment: {MASTER: b, MASTER_PORT: 9989}", "image: b, ports: [8010]", ("8010/tcp", "9989/tcp")),
+        ("environment: {Z_SERVER: b, Z_SERVER_PORT: 10051}", "image: b", ("10051/tcp",)),
         ("environment: {DB_HOST: b, DB_PORT: 6380}, depends_on: [b]", "image: redis", ("6380/tcp",)),
     ],
 )
