@@ -46,6 +46,9 @@ def checked(draft: Draft, talks: Talks) -> None:
         draft.guessed("expose", f"{', '.join(ports.ports)}, by {ports.source}")
     elif ports.beside:
         draft.guessed("expose", f"{', '.join(ports.beside)} of its image too, for the services that name no port")
+    elif ports.doubtful:
+        text = f"only {', '.join(ports.ports)} for the services that name no port"
+        draft.guessed("expose", f"{text}; if they use another one, say expose: [PORT], or import with --images")
     port = ports.first_tcp()
     used = "exposedTo" in draft.document or any(server == draft.name for _, server in talks.talks)
     if used:

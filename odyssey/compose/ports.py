@@ -33,6 +33,8 @@ class Ports:
 
     beside: tuple[str, ...] = ()
     """Those of them that are only known of its image, beside what the file says."""
+    doubtful: bool = False
+    """Whether a service that names no port may use another one: nothing tells those of the image."""
 
     def first_tcp(self) -> int | None:
         """The port that is likely to answer when the service does."""
@@ -56,9 +58,10 @@ def ports_of(draft: Draft, named: Sequence[str], *, asked: bool) -> Ports:
         return _unsaid(draft)
     sure = tuple(dict.fromkeys((*said, *named)))
     # What is published is often only a console; the other services use the port of the program itself.
-    usual = _unsaid(draft, hints=False).ports if asked and "expose" not in service else ()
+    unnamed = asked and "expose" not in service
+    usual = _unsaid(draft, hints=False).ports if unnamed else ()
     beside = tuple(port for port in usual if port not in sure)
-    return Ports((*sure, *beside), "the compose file", beside=beside)
+    return Ports((*sure, *beside), "the compose file", beside=beside, doubtful=unnamed and not usual)
 
 
 def _unsaid(draft: Draft, *, hints: bool = True) -> Ports:

@@ -114,3 +114,9 @@ def test_a_database_that_others_name_is_checked_whatever_starts_it() -> None:
 def test_the_resolver_of_docker_is_not_there(line: str, warned: bool) -> None:
     steps = made("services: {a: {image: nginx, volumes: ['./conf:/conf']}}", conf=f"a;\n{line}").report.steps
     assert any("a (the file conf) would wait" in step for step in steps) is warned
+
+
+def test_that_others_use_the_published_port_is_a_guess() -> None:
+    text = "services: {a: {image: a, command: run --master-host b}, b: {image: b, ports: [8089]}}"
+    assert "only 8089/tcp" in told(text, Kind.GUESSED)
+    assert "only 8089/tcp" not in told(text.replace("host b", "host b:8089"), Kind.GUESSED)
