@@ -186,6 +186,9 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
 def _only_read(draft: Draft, source: str, files: Mapping[str, File], mount: Json) -> None:
     """A small folder in which no program is known to write."""
     join, target = posixpath.join, mount["target"]
+    # These name every service, and each edit of them would replace the nodes.
+    ours = set(map(posixpath.abspath, {draft.options.document, *(at.file for at in draft.project.places.values())}))
+    files = {name: file for name, file in files.items() if posixpath.abspath(join(source, name)) not in ours}
     _files(draft, {join(target, name): (join(source, name), file) for name, file in files.items()}, mount)
     if not mount.get("read_only"):
         text = f"{source} is only read: what a node adds to {target} is lost with the node. If it writes there, say"

@@ -116,3 +116,12 @@ def test_a_document_for_people_is_json_with_short_values_in_one_line() -> None:
     text = document_text(value, width=50)
     assert json.loads(text) == value
     assert '    "d": {}' in text.splitlines()
+
+
+@pytest.mark.parametrize("source", ["./", "${PWD}"])
+def test_a_bound_project_comes_without_compose_file_and_document(ctl: Ctl, folder: Path, source: str) -> None:
+    (folder / "compose.yaml").write_text(f"services: {{a: {{image: a, volumes: ['{source}:/mnt']}}}}")
+    assert [ctl("platform", "import").exit_code for _ in range(2)] == [0, 0]
+    assert list(json.loads((folder / "shop.json").read_text())["networks"]["a"]["files"]) == [
+        "/mnt/logo", "/mnt/site.conf",
+    ]  # fmt: skip
