@@ -3,8 +3,9 @@
 
 from __future__ import annotations
 
+import json
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -58,16 +59,34 @@ def carry_over(app: App, wanted: Wanted) -> None:
         raise Failure("\n  ".join(["the import is refused:", *str(error).splitlines()]), Exit.REFUSED) from error
     values = {name: _value(said, name, project) for name, said in made.secrets.items()} if wanted.secrets else {}
     if to != "-":
-        _write(Path(to), f"{document_text(made.document)}\n", force=wanted.force)
+        _write(app, Path(to), made.document, force=wanted.force)
     for name, value in values.items():
         require_done(give(app, made.document["platform"], name, value, CallOptions()))
     _tell(app, made, to)
 
 
-def _write(path: Path, text: str, *, force: bool) -> None:
-    if path.exists() and not force and path.read_text(encoding="utf-8", errors="replace") != text:
-        raise Failure(f"{path} is there already, and says something else; --force replaces it", Exit.REFUSED)
+def _write(app: App, path: Path, document: Mapping[str, Any], *, force: bool) -> None:
+    text = f"{document_text(document)}\n"
+    if path.exists() and (old := path.read_text(encoding="utf-8", errors="replace")) != text:
+        try:
+            places = "".join(f"\n  {one}" for one in _differences(json.loads(old), document, "$"))
+        except ValueError:  # it has comments, or is no document
+            places = ""
+        if not force:
+            refusal = f"{path} is there already, and says something else; --force replaces it, and your edits are lost"
+            raise Failure(refusal + places, Exit.REFUSED)
+        for line in f"{path} is replaced{places}".splitlines():
+            app.out.note(line)
     path.write_text(text, encoding="utf-8")
+
+
+def _differences(old: Any, new: Any, path: str) -> Iterator[str]:
+    """Where two documents differ; without the values, which may be passwords."""
+    if isinstance(old, dict) and isinstance(new, dict):
+        for key in old | new:
+            yield from _differences(old.get(key), new.get(key), f"{path}.{key}")
+    elif old != new:
+        yield f"{'+' if old is None else '-' if new is None else '~'} {path}"
 
 
 def _tell(app: App, made: Imported, to: str) -> None:

@@ -125,3 +125,13 @@ def test_a_bound_project_comes_without_compose_file_and_document(ctl: Ctl, folde
     assert list(json.loads((folder / "shop.json").read_text())["networks"]["a"]["files"]) == [
         "/mnt/logo", "/mnt/site.conf",
     ]  # fmt: skip
+
+
+def test_a_second_import_tells_what_it_takes_away(ctl: Ctl, folder: Path) -> None:
+    arguments = ("platform", "import", "--border", "edge")
+    ctl(*arguments)
+    document = json.loads((folder / "shop.json").read_text())
+    document["networks"]["web"] |= {"volumes": {"/data": {}}, "image": "mine"}
+    (folder / "shop.json").write_text(json.dumps(document))
+    for result in (ctl(*arguments), ctl(*arguments, "--force")):
+        assert result.stderr.endswith("\n  ~ $.networks.web.image\n  - $.networks.web.volumes\n")
