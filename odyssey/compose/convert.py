@@ -151,9 +151,13 @@ def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
     keys = dict.fromkeys(where for one in drafts.values() for where, text in one.texts.items() if _KEY.search(text))
     if keys:
         yield f'A private key is in {", ".join(keys)}, for all who may see the document: make it one of "secrets"'
-    if asking := [f"{one.network} ({where})" for one in drafts.values() for where in _asks_docker(one)]:
-        text = f"Docker's resolver 127.0.0.11 is not here, and {', '.join(asking)} would wait for it: names are in "
+    if asking := _saying(drafts, _DOCKER_DNS):
+        text = f"Docker's resolver 127.0.0.11 is not here, and {asking} would wait for it: names are in "
         yield text + "/etc/hosts and keep their address, so in nginx write them without a variable or resolve"
+    names = "|".join(map(re.escape, drafts))
+    if asking := _saying(drafts, re.compile(rf"(?m)^[^#\n]*(?<![\w.-])tasks\.([\w-]+_)?({names})(?![\w-]|\.\w)")):
+        text = f"Swarm's tasks.NAME never resolves here, and stands in {asking}: write the name of the network; "
+        yield text + "docs/names.md tells how to find each of its nodes"
     volumes = {draft.network: draft.document.get("volumes", {}).values() for draft in drafts.values()}
     own = [network for network, its in volumes.items() if any("nfs" not in one for one in its)]
     if own:
@@ -164,9 +168,13 @@ def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
         yield f'No client can connect, since all ports ({", ".join(local)}) are of 127.0.0.1: "exposedTo" opens one'
 
 
-def _asks_docker(draft: Draft) -> list[str]:
-    variables = {f"its variable {name}": value for name, value in draft.service["environment"].items()}
-    return [where for where, text in (variables | draft.texts).items() if _DOCKER_DNS.search(text)]
+def _saying(drafts: dict[str, Draft], pattern: re.Pattern[str]) -> str:
+    """The networks in whose variables, command or files something is found, each with the place."""
+    found = []
+    for draft in drafts.values():
+        texts = {f"its variable {name}": value for name, value in draft.service["environment"].items()} | draft.texts
+        found += [f"{draft.network} ({where})" for where, text in texts.items() if pattern.search(text)]
+    return ", ".join(found)
 
 
 def _to_set(key: str, said: Json) -> str:

@@ -120,3 +120,11 @@ def test_that_others_use_the_published_port_is_a_guess() -> None:
     text = "services: {a: {image: a, command: run --master-host b}, b: {image: b, ports: [8089]}}"
     assert "only 8089/tcp" in told(text, Kind.GUESSED)
     assert "only 8089/tcp" not in told(text.replace("host b", "host b:8089"), Kind.GUESSED)
+
+
+@pytest.mark.parametrize(
+    ("line", "warned"), [("- 'tasks.b'", True), ("tasks.stack_b:80", True), ("# tasks.b", False), ("tasks.beat", False)]
+)
+def test_the_names_of_tasks_in_swarm_are_not_there(line: str, warned: bool) -> None:
+    steps = made("services: {a: {image: a, volumes: ['./conf:/conf']}, b: {image: b}}", conf=line).report.steps
+    assert any("tasks.NAME" in step and "a (the file conf)" in step for step in steps) is warned
