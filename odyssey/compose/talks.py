@@ -28,6 +28,8 @@ PORTS_LIMIT = 64
 HOST_VARIABLE = re.compile(r"HOST(NAME)?$|SERVER$|ADDRESS$|ADDR$", re.IGNORECASE)
 _NO_HOST = re.compile(r"(NAME|USER|USERNAME|LOGIN|PASS|PASSWORD|PASSWD|PW|DB|DATABASE|TYPE|SCHEMA|KEY|SECRET)$", re.I)
 """Variables whose value may be called like a service without meaning it."""
+_CHORE = re.compile(r"(?<![a-z])(cron(d|jobs?)?|supercronic|backups?)(?![a-z])", re.IGNORECASE)
+_DUMP = re.compile(r"\b(pg_|mysql|mariadb-|mongo)dump")
 _HOST = (
     r"(?i:host|server|upstream|addr|address|broker|endpoint|backend|pass|node)(?i:s|name)?"
     r"['\"]?\s*[=: \t]\s*['\"\[]*"
@@ -82,17 +84,26 @@ def decide(drafts: Mapping[str, Draft], *, everybody: bool) -> Talks:
             _open(result, client, server, ", ".join(dict.fromkeys(where)))
     pairs = result.talks.keys() | result.unknown.keys()
     used, users = {server for _, server in pairs}, {client for client, _ in pairs}
+    unused = {name for name, one in drafts.items() if name not in used and not _is_chore(one, result.ports[name])}
     for client, server in _neighbours(drafts):
         if (client, server) in result.talks:
             continue
         draft = drafts[server]
         if everybody:
             _open(result, client, server, "both are in one network of Compose")
-        elif server not in used and not (draft.service.get("ports") and server in users) and not stores(drafts[client]):
+        elif server in unused and not (draft.service.get("ports") and server in users) and not stores(drafts[client]):
             _open(result, client, server, "nothing tells who uses it", guessed=True)
         if (client, server) not in result.talks and result.ports[server].ports and not stores(drafts[client]):
             result.closed.append((client, server))
     return result
+
+
+def _is_chore(draft: Draft, ports: Ports) -> bool:
+    """Whether a service runs cron or a backup in place of the server whose ports its image tells."""
+    words = [*draft.document.get("entrypoint", ()), *draft.document.get("command", ())]
+    if not words or not ports.inherited:
+        return False
+    return bool(_CHORE.search(f"{draft.name} {words[0]}") or _DUMP.search(" ".join(words)))
 
 
 def _open(result: Talks, client: str, server: str, because: str, *, guessed: bool = False) -> None:

@@ -404,7 +404,7 @@ def test_the_check_of_the_image_counts_where_the_file_relies_on_it(condition: st
 )
 def test_another_program_of_an_image_need_not_listen_on_its_port(said: str, port: int | None) -> None:
     text = f"services: {{web: {{image: web, ports: [80]}}, other: {{{said}}}}}"
-    assert networks(text, app__Dockerfile="FROM x\nEXPOSE 8000")["other"]["health"].get("port") == port
+    assert networks(text, app__Dockerfile="FROM x\nEXPOSE 8000")["other"].get("health", {}).get("port") == port
 
 
 def test_a_job_that_others_wait_for_is_a_task_of_theirs() -> None:

@@ -128,3 +128,17 @@ def test_that_others_use_the_published_port_is_a_guess() -> None:
 def test_the_names_of_tasks_in_swarm_are_not_there(line: str, warned: bool) -> None:
     steps = made("services: {a: {image: a, volumes: ['./conf:/conf']}, b: {image: b}}", conf=line).report.steps
     assert any("tasks.NAME" in step and "a (the file conf)" in step for step in steps) is warned
+
+
+@pytest.mark.parametrize(
+    ("service", "opened"),
+    [
+        ("b: {image: nextcloud, entrypoint: /cron.sh}", False),
+        ("db_backup: {image: mariadb, command: sh /run.sh}", False),
+        ("b: {image: postgres, command: sh -c 'pg_dump x'}", False),
+        ("b: {image: nextcloud, command: sh -c 'cron && apache2-foreground'}", True),
+        ("backup: {image: minio, command: server /data, expose: [9000]}", True),
+    ],
+)
+def test_no_guess_opens_cron_or_a_backup(service: str, opened: bool) -> None:
+    assert ("dependsOn" in networks(f"services: {{a: {{image: a}}, {service}}}")["a"]) is opened
