@@ -137,7 +137,10 @@ def known(image: str) -> Known | None:
 
 def keeps(image: str) -> tuple[str, ...]:
     """Where an image is known to keep data."""
-    return (_KEEPS[_name(image)],) if _name(image) in _KEEPS else ()
+    path = _KEEPS.get(_name(image))
+    if path == _KEEPS["postgres"] and re.search(r"(:|[:-]pg)(9|1[0-7])\b[^/]*$", image):
+        return (f"{path}/data",)
+    return (path,) if path else ()
 
 
 def _name(image: str) -> str:

@@ -142,3 +142,10 @@ def test_the_names_of_tasks_in_swarm_are_not_there(line: str, warned: bool) -> N
 )
 def test_no_guess_opens_cron_or_a_backup(service: str, opened: bool) -> None:
     assert ("dependsOn" in networks(f"services: {{a: {{image: a}}, {service}}}")["a"]) is opened
+
+
+@pytest.mark.parametrize(("tag", "below"), [("9.4", "/data"), ("17-alpine", "/data"), ("18.1", ""), ("alpine3.17", "")])
+def test_postgresql_gets_the_volume_of_its_release(tag: str, below: str) -> None:
+    assert networks(f"services: {{a: {{image: 'postgres:{tag}'}}}}")["a"]["volumes"] == {
+        f"/var/lib/postgresql{below}": {}
+    }
