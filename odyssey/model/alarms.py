@@ -390,7 +390,7 @@ def _drains(sight: Sight) -> Iterator[Alarm]:
         if document.startswith("host/") and use["use"] == EMPTIED and why is not None:
             way = "start that agent" if "until the agent of" in why else "make room"
             remedy = f"{way}, or end the drain: odysseyctl host uncordon {host}"
-            yield Alarm(Severity.MINOR, document, f"{host} is not empty yet: {shortened(why)}", remedy)
+            yield Alarm(Severity.MINOR, document, f"{host} is not empty yet: {why}", remedy)
 
 
 def _frozen(sight: Sight) -> Iterator[Alarm]:

@@ -11,7 +11,7 @@ from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.hosts import DRAINING
 from odyssey.model.naming import host_document, maintenance_document, place_document
 from odyssey.model.places import called, command, kind_of, places_of
-from odyssey.model.sight import Json, Sight, shortened
+from odyssey.model.sight import Json, Sight
 from odyssey.model.state import ADMITTED
 from rdmp.texts import named, plural
 
@@ -119,7 +119,7 @@ def _unfinished(sight: Sight, place: _Place) -> Alarm | None:
     if (why := next((sight.waits[key] for key in sorted(keys) if key in sight.waits), None)) is None:
         return None
     remedy = f"make room, or end the drain: {command(place.name, 'uncordon')}"
-    return Alarm(Severity.MINOR, place.subject, f"{called(place.name)} is not empty yet: {shortened(why)}", remedy)
+    return Alarm(Severity.MINOR, place.subject, f"{called(place.name)} is not empty yet: {why}", remedy)
 
 
 def _members(hosts: set[str], switches: set[str]) -> tuple[str, ...]:

@@ -462,3 +462,9 @@ def test_a_program_that_ends_at_each_start_is_told_with_what_gives_it_a_new_cont
     ending = {"healthy": False, "lastMishap": {"when": rfc3339(NOW - 5), "reason": "exit code 1", "ended": True}}
     found = one(sight(agents={**sight().agents, "h1": observed("h1", shop_app_1=ending)}))
     assert "odysseyctl rollout restart shop/app" in found.remedy
+
+
+def test_why_a_drain_waits_is_told_to_its_end() -> None:
+    state = documents() | {"host/h3": {"use": "draining"}}
+    why = f"{'a long reason, ' * 20}and what to do"
+    assert one(sight(documents=state, waits={"shop/db": why})).text == f"h3 is not empty yet: {why}"
