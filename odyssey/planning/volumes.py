@@ -167,14 +167,16 @@ def shares(snapshot: Snapshot, node: NodeState) -> Iterable[Share]:
 
 
 def _updated(before: Snapshot, after: Snapshot) -> Iterator[tuple[str, str]]:
-    """The shared volumes that nodes get by an update that begins, each with the host of those nodes."""
+    """The volumes that nodes get by an update that begins, each with the host of those nodes."""
     for key, rollout in after.rollouts.items():
         network = after.made(key, rollout.wanted) if rollout.wanted != before.rollout(key).wanted else None
-        if network is None or not network.shares:
+        if network is None or not (network.shares or network.own_paths):
             continue
         for node in before.nodes_of(key):
-            has = {one.volume for one in shares(before, node)}
-            yield from ((one.volume, node.host) for one in network.shares.values() if one.volume not in has)
+            has = {one.volume for one in shares(before, node)} | {*made(before, node).values()}
+            own = network.volumes(node.name).values() if node.name in after.nodes else ()
+            gets = (*own, *(one.volume for one in network.shares.values()))
+            yield from ((name, node.host) for name in gets if name not in has)
 
 
 def volume_changes(before: Snapshot, after: Snapshot) -> Iterator[Change]:

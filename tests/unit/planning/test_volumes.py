@@ -265,3 +265,11 @@ def test_a_volume_on_a_host_that_is_away_waits_for_it_and_one_that_left_is_forgo
     world.wish(set_inventory(inventory(2)))
     assert told(world.wish(remove(f"h3/{name}", of="shop"))).keys() == {f"h3/{name}"}
     assert len(world.state.homes()["shop/db"]) == 2
+
+
+def test_a_plan_tells_that_another_path_is_another_volume() -> None:
+    world = World()
+    world.state = seen(world.state, {})
+    world.wish(apply_platform(platform({"db": network(3, count=1, volumes={"/data": {}, "/log": {}})})))
+    made = world.wish(apply_platform(platform({"db": network(3, count=1, volumes={"/srv": {}, "/log": {}})})))
+    assert list(told(made).values()) == ["+ new and empty on h1"]
