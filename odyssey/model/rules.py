@@ -231,7 +231,7 @@ def _frozen_faults(old: Network, new: Network, nodes: int) -> Iterator[Fault]:
                 network_path(new.name, field),
                 read(new),
                 f"{read(old)}, with which {nodes} {run}: it is the same for all nodes; "
-                "scale the network to 0 (its scale.min has to be 0), or remove it first",
+                'first scale the network to 0: apply it with "scale": {"min": 0, "count": 0} and without this change',
             )
 
 
