@@ -3,9 +3,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from odyssey.model.faults import by_path
 from odyssey.model.graph import tiers
@@ -27,6 +27,8 @@ from schemas import Fault
 
 T = TypeVar("T")
 TargetOf = Callable[[Network], Target]
+Health = Mapping[tuple[str, int], Mapping[str, Any]]
+"""How new nodes are checked, by network and revision: a start may give them more time than the revision does."""
 Wanted = tuple[Network, int]
 """A node that shall start: its network and its ordinal."""
 
@@ -242,8 +244,9 @@ def start(
         run_tasks(builder, network)
     nodes = _placed(builder, allocator, wanted, phase, copy.target if copy is not None else None)
     deadline = builder.options.start + max(network.health["deadline"] for network, _ in wanted)
+    health = {(network.key, network.revision): network.health for network, _ in wanted}
     for batch in _by_host(builder.options.batch, nodes):
-        builder.add(_starting(builder, batch, phase, copy), deadline)
+        builder.add(_starting(builder, batch, phase, copy, health), deadline)
 
 
 def _by_host(most: int, nodes: Sequence[NodeState]) -> list[list[NodeState]]:
@@ -256,7 +259,7 @@ def _by_host(most: int, nodes: Sequence[NodeState]) -> list[list[NodeState]]:
     return batches
 
 
-def _starting(builder: Builder, nodes: Sequence[NodeState], phase: str, copy: CopyStep | None) -> Draft:
+def _starting(builder: Builder, nodes: Sequence[NodeState], phase: str, copy: CopyStep | None, health: Health) -> Draft:
     draft = Draft(titled("start standby" if phase == STANDBY else "start", nodes), ADD)
     for node in nodes:
         store_node(draft, node)
@@ -272,7 +275,7 @@ def _starting(builder: Builder, nodes: Sequence[NodeState], phase: str, copy: Co
     note_homes(builder, draft, ((node, builder.definition(node)) for node in nodes))
     builder.recount(draft, keys, {key: {one.name: one.host for one in nodes if one.key == key} for key in stateful})
     builder.serve(draft, "admit")
-    _specify(builder, draft, nodes)
+    _specify(builder, draft, nodes, health)
     if phase == ADMITTED:
         builder.write_files(draft, builder.users(keys))
     return draft
@@ -332,14 +335,15 @@ def _named(network: Network, ordinal: int) -> str:
     return node_name(network.platform, network.name, ordinal)
 
 
-def _specify(builder: Builder, draft: Draft, nodes: Sequence[NodeState]) -> None:
+def _specify(builder: Builder, draft: Draft, nodes: Sequence[NodeState], health: Health) -> None:
     """Give each agent the specifications of its new nodes, with the neighbours as they are after the transaction."""
     after = builder.now.folded(draft.changes)
     assert after.inventory is not None
     shared = {key: reachable(after, builder.network(key)) for key in sorted({node.key for node in nodes})}
     for node in nodes:
         file = neighbours(node.name, builder.revision, shared[node.key])
-        draft.start(node.host, node_spec(node, builder.definition(node), after.inventory, file))
+        made = replace(builder.definition(node), health=health[node.key, node.revision])
+        draft.start(node.host, node_spec(node, made, after.inventory, file))
 
 
 def keys_of(platform: Platform) -> tuple[str, ...]:
