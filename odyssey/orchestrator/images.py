@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from typing import Any
 
 from odyssey.model.holdings import Needs
+from odyssey.model.inventory import Host
 from odyssey.model.references import familiar, has_digest, registry_of
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.questions import Questions, each
@@ -167,7 +168,7 @@ class Images:
                 raise RpcError("failed", f"{why}; no name has changed (--host chooses who pulls)") from error
             return str(answer["image"])
 
-        got = await each(hosts or (await self._by_room())[:WITNESSES], get)
+        got = await each(hosts or await self._witnesses(), get)
         image, *others = set(got.values())
         if others:
             said = ", ".join(f"{host} got {its}" for host, its in got.items())
@@ -177,6 +178,16 @@ class Images:
         for host in got:
             self._hub.announce("image.loaded", {"host": host, "image": image, "references": [reference]})
         return {"reference": reference, "image": image, "hosts": list(got)}
+
+    async def _witnesses(self) -> list[str]:
+        """Who pulls. A host that does not tell its room comes last: left out, it would let another one choose alone."""
+        ranked = await self._by_room()
+        slow = self._questions.agents().difference(ranked)
+        return [*ranked, *(name for name, host in self._hosts().items() if name in slow and host.nodes)][:WITNESSES]
+
+    def _hosts(self) -> Mapping[str, Host]:
+        inventory = self._view.state().inventory
+        return inventory.hosts if inventory is not None else {}
 
     async def _name(self, image: str, reference: str, hosts: Collection[str]) -> None:
         """Let a reference mean an image on hosts that may not have it yet."""

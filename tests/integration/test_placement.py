@@ -271,3 +271,25 @@ async def test_the_image_of_a_single_node_outlives_its_host(
         others = orchestra.members["h2"], orchestra.members["h3"]
         while not any([(await one.call("holdings", {"images": [IMAGE]}, None))["images"][IMAGE] for one in others]):
             await asyncio.sleep(0.05)
+
+
+def failing(orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch, host: str, what: str) -> None:
+    """Let a host answer one method with an error."""
+    usual = orchestra.members[host].call
+
+    async def call(method: str, params: Mapping[str, Any], progress: Any) -> Any:
+        if method == what:
+            raise RpcError("failed", "as the test says")
+        return await usual(method, params, progress)
+
+    monkeypatch.setattr(orchestra.members[host], "call", call)
+
+
+async def test_no_host_pulls_alone_because_the_others_are_slow(
+    orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    behind_a_registry(orchestra, monkeypatch)["h1"] = NEWER
+    for host in HOSTS[1:]:
+        failing(orchestra, monkeypatch, host, "image_list")
+    with pytest.raises(RpcError, match="no name has changed"):
+        await orchestra.ask("image.pull", reference=TAG)
