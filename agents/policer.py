@@ -21,13 +21,21 @@ async def police(namespace: Namespace, rate: int) -> int:
 
     Returns how many SYNs were dropped since the call before. Raises NetworkError.
     """
-    listed = json.loads(await run_program(["nft", "--json", "list", "ruleset", "inet"], None, namespace))["nftables"]
-    rules = [item["rule"] for item in listed if item.get("rule", {}).get("table") == TABLE]
-    found = {kind: said for rule in rules for statement in rule["expr"] for kind, said in statement.items()}
-    dropped = int(found.get("counter", {}).get("packets", 0))
-    if dropped or found.get("limit", {}).get("rate") != rate:
+    dropped, found = await _read(namespace)
+    if dropped or found != rate:
         await run_program(["nft", "--file", "-"], _ruleset(rate), namespace)
     return dropped
+
+
+async def _read(namespace: Namespace) -> tuple[int, int | None]:
+    """The SYNs that our rule has dropped, and its rate; no rate where it is not there as we wrote it."""
+    try:
+        listed = json.loads(await run_program(["nft", "--json", "list", "ruleset", "inet"], None, namespace))
+        (rule,) = (item["rule"] for item in listed["nftables"] if item.get("rule", {}).get("table") == TABLE)
+        found = {kind: said for statement in rule["expr"] for kind, said in statement.items()}
+        return int(found["counter"]["packets"]), int(found["limit"]["rate"])
+    except (ValueError, KeyError, TypeError, AttributeError):  # a node with NET_ADMIN writes there what it likes
+        return 0, None
 
 
 def _ruleset(rate: int) -> str:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from agents.namespace import Namespace
+from agents.network import run_program
 from agents.policer import police
 
 _NODE = """
@@ -57,3 +58,12 @@ async def test_another_rate_holds_for_a_node_that_runs(node: Namespace) -> None:
     await police(node, 2 * TRIES)
     await node.run(dial)
     assert await police(node, 2 * TRIES) == 0
+
+
+async def test_a_table_that_the_node_has_changed_is_made_anew(node: Namespace) -> None:
+    await police(node, 5)
+    changes = "add counter inet odyssey own; add rule inet odyssey output counter name own"
+    await run_program(["nft", "--file", "-"], changes, node)
+    assert await police(node, 5) == 0
+    await node.run(dial)
+    assert await police(node, 5) > 0
