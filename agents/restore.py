@@ -28,6 +28,7 @@ Publish = Callable[[str, Mapping[str, Any]], None]
 
 OOM_NEAR = 5.0  # seconds before the end of a node within which a lack of memory is its reason
 OOM_QUIET = 60.0  # seconds between two events about the memory of one node
+GRAVE_SECONDS = 120.0  # for which `status` tells of an end or a lack of memory; the rate does not take their place
 
 _log = logging.getLogger(__name__)
 
@@ -140,7 +141,9 @@ class Restorer:
             told = await self._driver.police(name)
         except NodeError as error:  # no reason to replace a node that serves
             told = f"its connections have no rate: {error.reason}"
-        if told is not None:
+        last, now = self._table.mishap(name), asyncio.get_running_loop().time()
+        graver = last is not None and (last.ended or last.out_of_memory) and now - last.moment < GRAVE_SECONDS
+        if told is not None and not graver:
             self._table.befell(name, Mishap.now(told))
 
     def _saw(self, name: str, seen: Seen) -> None:

@@ -14,6 +14,7 @@ from agents.driver import NodeError, NodeEvent, NodeFacts
 from agents.exits import OUT_OF_MEMORY
 from agents.participant import AgentLimits, AgentParticipant
 from agents.restore import Restorer
+from agents.table import Mishap
 from agents.vault import METHODS, Vault
 from rdmp.enrolment import pki_files
 from rdmp.participant import Effect, Refused, Transaction
@@ -513,3 +514,18 @@ async def test_every_method_is_answered(stage: Stage, method: str) -> None:
 
     (params, *_) = schemas.document("agent-methods")["properties"][method]["examples"]
     assert isinstance(await stage.participant.call(method, params, ignore), Mapping)
+
+
+async def test_the_rate_of_connections_does_not_hide_why_a_program_ended(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def police(_node: str) -> str:
+        return "had to wait"
+
+    monkeypatch.setattr(stage.driver, "police", police)
+    await stage.add("t", "shop-app-1")
+    table = stage.participant._table
+    for age, told in ((0, "exit code 1"), (3600, "had to wait")):
+        table.befell("shop-app-1", Mishap("exit code 1", "", asyncio.get_running_loop().time() - age, ended=True))
+        await stage.participant.restorer.restore()
+        assert (last := table.mishap("shop-app-1")) is not None and last.reason == told
