@@ -357,10 +357,8 @@ class ParticipantRunner:
             if leader is None or not (self._events or self._events_dropped):
                 await self._events_waiting.wait()
                 continue
-            if self._events_dropped:
-                count, self._events_dropped = self._events_dropped, 0
-                self._events.appendleft((_DROPPED, {"name": self.identity.name, "count": count}))
-            topic, data = event = self._events[0]
+            count = self._events_dropped  # not told through the queue, where it would be the next to be dropped
+            topic, data = event = (_DROPPED, {"name": self.identity.name, "count": count}) if count else self._events[0]
             try:
                 await leader.request(functools.partial(Publish, topic=topic, data=data), self.limits.call_timeout)
             except PeerAbsent:
@@ -374,6 +372,7 @@ class ParticipantRunner:
                 _log.warning("event %s was refused: %s", topic, error)
                 if error.code == "message_too_large" and topic != _DROPPED:
                     self._events_dropped += 1
+            self._events_dropped -= count
             if self._events and self._events[0] is event:
                 self._events.popleft()
 

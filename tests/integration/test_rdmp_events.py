@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import itertools
 from pathlib import Path
 
 import pytest
@@ -179,3 +180,29 @@ async def test_an_event_that_is_too_large_for_its_subscriber_is_told_as_lost(clu
         await hub.publish("node.died", {"text": "small"})
         assert [event.data["text"] for event in await take(subscription, 1)] == ["small"]
         assert subscription.lost is not None and f"event {large} (node.died) cannot be sent" in subscription.lost
+
+
+async def test_every_event_is_told_or_counted_where_the_hub_turns_them_away_for_a_while(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    numbers = iter(range(1, 13))
+
+    def rated(*_: object) -> bool:
+        if not (more := list(itertools.islice(numbers, 4))):
+            return True
+        for number in more:
+            runner.publish("node.died", {"n": number})
+        raise RpcError("overloaded", "too many")
+
+    async with cluster.hub() as (hub, port):
+        monkeypatch.setattr(hub._handler, "may_publish", rated)
+        files, endpoints = cluster.pki.issue("agent", "h1"), [Endpoint("tls", "127.0.0.1", port)]
+        limits = dataclasses.replace(FAST, publish_queue=3)
+        runner = ParticipantRunner(Recorder(), cluster.folder / "j", files.identity(), endpoints, files, limits)
+        task = asyncio.create_task(runner.run())
+        runner.publish("node.died", {"n": 0})
+        await until(lambda: any(event.data.get("n") == 12 for event in cluster.events.all()))
+        await runner.stop()
+        await task
+    told = [event.data for event in cluster.events.all() if not event.topic.startswith("peer")]
+    assert told == [{"name": "h1", "count": 10}, {"n": 10}, {"n": 11}, {"n": 12}]
