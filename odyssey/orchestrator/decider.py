@@ -21,7 +21,7 @@ from odyssey.model.naming import fenced_document, network_document, network_key
 from odyssey.model.roster import Roster
 from odyssey.model.sight import NO_QUOTA, NO_ROOM
 from odyssey.model.snapshot import Snapshot
-from odyssey.model.state import DRAINING, NodeState
+from odyssey.model.state import DRAINING, STANDBY, NodeState
 from odyssey.orchestrator.callers import Callers
 from odyssey.orchestrator.couriers import Couriers
 from odyssey.orchestrator.engine import Engine
@@ -63,7 +63,7 @@ SINGLY = 30.0
 AGAIN_SECONDS = 60.0
 """Between two orders to a host to stop what it had stopped: one that lies must not fill the store with them."""
 FORGIVEN = 600.0
-"""Seconds after which a failure does not count any more."""
+"""Seconds after which a failure does not count any more, unless the next try still runs."""
 
 
 class Decider:
@@ -192,7 +192,8 @@ class Decider:
         if self._outlook is not None and _uses(self._outlook.state) != _uses(state):
             self._refused.clear()  # there may be room now
         self._refused = _recent(self._refused, state, now - REFUSED_SECONDS)
-        self._tries = _recent(self._tries, state, now - FORGIVEN)
+        trying = {f"{node.key}/{node.revision}" for node in state.pending.values() if node.phase == STANDBY}
+        self._tries = _recent(self._tries, state, now - FORGIVEN, trying)
         since, begun = self._times(state, now)
         revived = dict(self._revived(state, answers, *asked))
         return Outlook(
@@ -390,10 +391,11 @@ def _uses(state: Snapshot) -> tuple[object, ...]:
     return state.uses, state.places, state.maintenance, state.machines
 
 
-def _recent(tries: Mapping[str, Tries], state: Snapshot, since: float) -> dict[str, Tries]:
+def _recent(tries: Mapping[str, Tries], state: Snapshot, since: float, kept: Container[str] = ()) -> dict[str, Tries]:
     """Those that still count. A later network of the same name inherits none."""
     known = {*state.networks, *(roster.subject for roster in Roster.all(state))}
-    return {key: one for key, one in tries.items() if one.at > since and key.rpartition("/")[0] in known}
+    counting = (key for key, one in tries.items() if one.at > since or key in kept)
+    return {key: tries[key] for key in counting if key.rpartition("/")[0] in known}
 
 
 def _wish(decision: Decision, state: Snapshot) -> str | None:

@@ -19,7 +19,7 @@ from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.steps import Outcome
-from odyssey.planning.goals import ApplyGoal
+from odyssey.planning.goals import ApplyGoal, WithdrawGoal
 from odyssey.planning.steps import TransactionStep
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.sqlite import SqliteStore
@@ -555,3 +555,26 @@ async def test_a_start_with_ports_that_were_corrected_meanwhile_speaks_against_n
     monkeypatch.setattr(world.engine, "pursue", fails)
     await world.decide()
     assert set((await world.decider.look()).tries) == {"shop/db/1"}
+
+
+async def test_failures_are_not_forgiven_during_the_next_try(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    await world.apply(platform({"db": network(1, count=1, stateful=STATEFUL)}))
+    await world.engine.pursue(WithdrawGoal("shop", "db", ("shop-db-1",), "no power", ill=True), "no power", "test")
+    world.runner.fate = lambda title: "aborted" if title.startswith("start") else "done"
+    world.runner.refuses = True
+
+    async def failures() -> int:
+        return (await world.decider.look()).tried("shop/db", 1).count
+
+    async with asyncio.timeout(PATIENCE):
+        while not await failures():
+            await world.decide()
+            await asyncio.sleep(0)
+    world.runner.may_go_on.clear()
+    await world.decider.once()
+    await until(lambda: world.engine.starting("shop-db-1"), "the second try")
+    monkeypatch.setattr("odyssey.orchestrator.decider.FORGIVEN", 0.0)
+    assert await failures() == 1
+    world.runner.may_go_on.set()
+    await world.decider.idle()
+    assert await failures() == 0
