@@ -39,14 +39,15 @@ class Standing:
 
 def stands(snapshot: Snapshot, step: WatchStep, why: Mapping[str, str]) -> list[Standing]:
     """How all stands that a step watches. `why` tells for networks what nothing can be done about yet."""
-    found = [_rollout(snapshot, key, revision, why.get(key)) for key, revision in sorted(step.networks.items())]
+    departing = {name for name in {key.partition("/")[0] for key in step.networks} if _departs(snapshot, name)}
+    found = [_rollout(snapshot, key, number, why.get(key), departing) for key, number in sorted(step.networks.items())]
     found += [_pooled(snapshot, pool, why, at_least=step.at_least) for pool in step.pools]
     if step.place:
         found.append(_restored(snapshot, step) if step.switches else _vacated(snapshot, step.place, why))
     return [*found, *([_emptied(snapshot, step.host, why)] if step.host else [])]
 
 
-def _rollout(snapshot: Snapshot, key: str, revision: int, why: str | None) -> Standing:
+def _rollout(snapshot: Snapshot, key: str, revision: int, why: str | None, departing: set[str]) -> Standing:
     """How far `revision` has come in a network."""
     if key not in snapshot.networks:
         return Standing(key, "the network was removed", True, f"{key} was removed", code="superseded")
@@ -57,7 +58,7 @@ def _rollout(snapshot: Snapshot, key: str, revision: int, why: str | None) -> St
     nodes = snapshot.admitted(key)
     have = sum(node.revision == rollout.wanted for node in nodes)
     text = f"{rollout.state}, {have} of {plural(len(nodes), 'node')} have revision {rollout.wanted}"
-    if rollout.state == DONE and _departs(snapshot, key.partition("/")[0]):
+    if rollout.state == DONE and key.partition("/")[0] in departing:
         return Standing(key, f"{text}; what the last document takes away stays until the next platform apply", True)
     if rollout.state == DONE:
         return Standing(key, text, not _closes(snapshot, key.partition("/")[0]))

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -400,3 +401,9 @@ def test_each_try_of_a_node_with_data_has_twice_the_time_to_recover(cluster: Clu
     cluster.breaks = breaks
     cluster.go(40, 30)
     assert [one / times[0] for one in times] == [1, 2, 4, 8, 16]
+
+
+def test_a_watch_compares_a_document_with_the_revisions_once_for_all_networks(cluster: Cluster) -> None:
+    state = replace(cluster.world.state, wanted=cluster.world.state.platforms)
+    with patch("odyssey.planning.watching.replaced", return_value=()) as compared:
+        assert len(stands(state, WatchStep(dict.fromkeys(state.networks, 1)), {})) > compared.call_count == 1
