@@ -36,6 +36,8 @@ SOURCES = 16
 """Hosts that one host is told of."""
 WITNESSES = 2
 """Hosts that ask a registry what a tag means: one that was broken into cannot choose alone."""
+TAKERS = 3
+"""Hosts that are tried in one round for the second copy of an image."""
 Told = Callable[[str, Mapping[str, Any]], None]
 """Hears of a host how far it has come: `from`, and the bytes that are `done` of `size`."""
 Keep = Callable[[Mapping[str, str]], Awaitable[None]]
@@ -222,14 +224,21 @@ class Images:
         """
         running = frozenset(node.image_id for node in self._view.state().nodes.values() if node.image_id)
         held = await self._questions.holdings(Needs(images=running))
-        for image in sorted(running) if len(held) > 1 else ():
-            holders = [host for host, its in held.items() if image in its.images]
-            if len(holders) != 1 or not held[holders[0]].exchange:
-                continue
-            with contextlib.suppress(RpcError):  # no engine answers, which has an alarm of its own
-                others = [host for host in await self._by_room() if host not in holders]
-                for host, why in (await self.bring(Fetch(other, image, None) for other in others[:1])).items():
-                    _log.warning("only %s has image %s, and %s could not get it: %s", holders[0], image, host, why)
+        metal = {name: host.metal for name, host in self._hosts().items() if name in held and host.nodes}
+        if len(set(metal.values())) == 1:  # else machines of one hypervisor count as one: they are lost together
+            metal = {name: name for name in metal}
+        for image in sorted(running) if len(metal) > 1 else ():
+            holders = [host for host in metal if image in held[host].images]
+            if len({metal[host] for host in holders}) == 1 and any(held[host].exchange for host in holders):
+                with contextlib.suppress(RpcError):  # no engine answers, which has an alarm of its own
+                    await self._copy(image, {host for host in metal if metal[host] != metal[holders[0]]})
+
+    async def _copy(self, image: str, hosts: Collection[str]) -> None:
+        """Get an image to one of these hosts. Raises RpcError."""
+        for host in [one for one in await self._by_room() if one in hosts][:TAKERS]:
+            if not (failed := await self.bring([Fetch(host, image, None)])):
+                return
+            _log.warning("%s could not get a second copy of image %s: %s", host, image, failed[host])
 
     async def tidy(self, *, everything: bool, hosts: Collection[str] | None = None) -> list[Mapping[str, Any]]:
         """Have hosts remove images that nobody needs; returns those that went, each with its `host`."""

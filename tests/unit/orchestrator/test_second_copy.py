@@ -1,0 +1,40 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Which host gets the second copy of an image."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from unittest.mock import AsyncMock, Mock, patch
+
+import pytest
+
+from odyssey.model.holdings import Holdings
+from odyssey.orchestrator.images import Images
+from tests.unit.planning.worlds import network, platform, running
+
+
+@pytest.mark.parametrize(
+    ("holders", "by_room", "asked"),
+    [
+        ("m1", "m2 h2 m1", "h2"),
+        ("m1 m2", "m2 h2 m1", "h2"),
+        ("m1", "m1 m2", "m2"),
+        ("m1 m2", "m1 m2 m3", ""),
+        ("m1 h2", "h3 m1 h2", ""),
+        ("h2", "removed h3 h2", "h3"),
+        ("h2", "h1 h3 h2", "h1 h3"),
+    ],
+)
+async def test_the_copy_goes_where_it_is_not_lost_with_the_first(holders: str, by_room: str, asked: str) -> None:
+    """The machines stand within h1, which itself fails to get the image."""
+    state = running(platform({"app": network(1, count=1)})).state
+    image = state.nodes["shop-app-1"].image_id
+    assert state.inventory is not None and image is not None
+    machines = {name: replace(state.inventory.hosts["h1"], name=name, within="h1") for name in ("m1", "m2", "m3")}
+    state = replace(state, inventory=replace(state.inventory, hosts={**state.inventory.hosts, **machines}))
+    held = {host: Holdings({image: image} if host in holders else {}, exchange=":7422") for host in by_room.split()}
+    images = Images(Mock(), Mock(state=lambda: state), Mock(holdings=AsyncMock(return_value=held)))
+    spread = AsyncMock(side_effect=lambda _id, _name, hosts, _told: {"h1": "no way"} if "h1" in hosts else {})
+    with patch.multiple(images, _by_room=AsyncMock(return_value=by_room.split()), _spread=spread):
+        await images._replicate()
+    assert [call.args[2][0] for call in spread.call_args_list] == asked.split()
