@@ -16,7 +16,7 @@ from odyssey.model import fabric_alarms, machine_alarms, place_alarms
 from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.journal_alarms import is_unkept, journals
-from odyssey.model.naming import NETCONF, full_key, is_controller, network_document
+from odyssey.model.naming import full_key, is_controller, network_document
 from odyssey.model.revisions import BY_HAND, FAILED, PAUSED, in_short
 from odyssey.model.sight import (
     IN_WORK,
@@ -50,7 +50,7 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
     sources: tuple[Source, ...] = (
         _fenced, _twins, fabric_alarms.controllers, place_alarms.places, fabric_alarms.switches, _frozen, _hosts,
         _drains, _networks, _rollouts, journals, fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders,
-        _transactions, _netconf, _certificates, _disks, machine_alarms.hypervisors,
+        _transactions, fabric_alarms.netconf, _certificates, _disks, machine_alarms.hypervisors,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}
@@ -432,28 +432,6 @@ def _given_up(transaction: Json) -> str:
         return f"odysseyctl tx abort {transaction['id']}"
     decision = "commit" if transaction["state"] == "committed" else "abort"
     return f"odysseyctl tx resolve {transaction['id']} --heuristic {decision} --reason TEXT"
-
-
-def _netconf(sight: Sight) -> Iterator[Alarm]:
-    managed = [name for name, one in sight.inventory["fabric"]["switches"].items() if "management" in one]
-    if not managed:
-        return
-    restart = "where it runs: systemctl restart odyssey-netconf; journalctl -u odyssey-netconf says more"
-    if NETCONF not in sight.connected or isinstance(sight.netconf, Silence):
-        why = f"does not answer: {shortened(sight.netconf.reason)}" if isinstance(sight.netconf, Silence) else "is away"
-        text = f"odyssey-netconf {why}; {named(managed)} cannot be configured"
-        yield Alarm(Severity.MAJOR, NETCONF, text, restart, sight.left.get(NETCONF))
-        return
-    for name, device in sight.netconf.get("switches", {}).items():
-        subject = f"netconf/{name}"
-        if device.get("reachable") is False:
-            text = f"{name} is not reached by NETCONF{because(shortened(device.get('problem') or ''))}"
-            remedy = "look at its management in the inventory: address, account, host key"
-            yield Alarm(Severity.MAJOR, subject, text, remedy)
-        elif drift := device.get("drift"):
-            text = f"{name} differs from what was decided in {plural(len(drift), 'setting')}"
-            remedy = f"odysseyctl netconf diff {name} shows them, odysseyctl netconf mend {name} puts them right"
-            yield Alarm(Severity.MINOR, subject, text, remedy)
 
 
 _URGENCY = {30: Severity.MINOR, 14: Severity.MAJOR, 3: Severity.CRITICAL, 0: Severity.CRITICAL}

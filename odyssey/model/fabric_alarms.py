@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from odyssey.model.alarm import Alarm, Severity
-from odyssey.model.naming import CONTROLLER, is_controller, maintenance_document
+from odyssey.model.naming import CONTROLLER, NETCONF, is_controller, maintenance_document
 from odyssey.model.place_alarms import resting
 from odyssey.model.sight import Json, Sight, Silence, because, part, port_subject, shortened
 from rdmp.texts import named, plural
@@ -183,3 +183,26 @@ def _end(text: str) -> str:
 def _switch(subject: str) -> str:
     """The switch of a port, of anything else nothing that is the name of one."""
     return subject.removeprefix("port/").partition(":")[0]
+
+
+def netconf(sight: Sight) -> Iterator[Alarm]:
+    """Switches that cannot be configured, or whose settings differ from what was decided."""
+    managed = [name for name, one in sight.inventory["fabric"]["switches"].items() if "management" in one]
+    if not managed:
+        return
+    restart = "where it runs: systemctl restart odyssey-netconf; journalctl -u odyssey-netconf says more"
+    if NETCONF not in sight.connected or isinstance(sight.netconf, Silence):
+        why = f"does not answer: {shortened(sight.netconf.reason)}" if isinstance(sight.netconf, Silence) else "is away"
+        text = f"odyssey-netconf {why}; {named(managed)} cannot be configured"
+        yield Alarm(Severity.MAJOR, NETCONF, text, restart, sight.left.get(NETCONF))
+        return
+    for name, device in sight.netconf.get("switches", {}).items():
+        subject = f"netconf/{name}"
+        if device.get("reachable") is False:
+            text = f"{name} is not reached by NETCONF{because(shortened(device.get('problem') or ''))}"
+            remedy = "look at its management in the inventory: address, account, host key"
+            yield Alarm(Severity.MAJOR, subject, text, remedy)
+        elif drift := device.get("drift"):
+            text = f"{name} differs from what was decided in {plural(len(drift), 'setting')}"
+            remedy = f"odysseyctl netconf diff {name} shows them, odysseyctl netconf mend {name} puts them right"
+            yield Alarm(Severity.MINOR, subject, text, remedy)
