@@ -54,6 +54,7 @@ def test_goals_tell_which_side_of_their_bound_a_figure_is_on() -> None:
             {"participants": 100, "fan_out": {}, "idle": {}, "storm": {}},
             {
                 "participants": 10_000,
+                "connect_s": 30.0,
                 "fan_out": {"votes_in": 4.1},
                 "idle": {"rss_mib": 580.0},
                 "storm": {"all_back_s": None},
@@ -65,6 +66,12 @@ def test_goals_tell_which_side_of_their_bound_a_figure_is_on() -> None:
     table = list(report._goals(result))
     assert table[2].startswith("| durable transactions with three participants | 800 /s | at least 800 /s | reached")
     assert table[-3].startswith("| all of 10,000 agents back after a restart | never | below 60 s | **not reached**")
+
+
+def test_a_fleet_that_did_not_connect_whole_reaches_no_goal() -> None:
+    figures = {"fan_out": {"votes_in": 1.0}, "idle": {"rss_mib": 186.0}, "storm": {"all_back_s": None}}
+    found = goals({"growth": [{"participants": 10_000, "connect_s": None, **figures}]})
+    assert [goal.reached for goal in found] == [False] * 3
 
 
 def test_commands_are_compared_with_docker_ps() -> None:

@@ -37,8 +37,11 @@ def goals(result: Json) -> Iterator[Goal]:
     bounds = {1000: 0.5, 10_000: 4.0}
     for fleet in result.get("growth") or ():
         count = fleet["participants"]
-        if count in bounds:
-            yield Goal(f"all votes of {count:,} agents", fleet["fan_out"]["votes_in"], bounds[count], "s")
+        if count not in bounds:
+            continue
+        whole = fleet["connect_s"] is not None  # else the figures are those of fewer agents
+        votes, memory = (fleet["fan_out"]["votes_in"], fleet["idle"]["rss_mib"]) if whole else (None, None)
+        yield Goal(f"all votes of {count:,} agents", votes, bounds[count], "s")
         if count == max(bounds):
-            yield Goal(f"memory of the orchestrator with {count:,} idle agents", fleet["idle"]["rss_mib"], 1024, "MiB")
+            yield Goal(f"memory of the orchestrator with {count:,} idle agents", memory, 1024, "MiB")
             yield Goal(f"all of {count:,} agents back after a restart", fleet["storm"]["all_back_s"], 60, "s")
