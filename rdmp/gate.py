@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 
@@ -31,6 +32,8 @@ class Gate:
     def __init__(self, connections: int, clock: Callable[[], float]) -> None:
         """One identity may have ``connections`` at once; ``clock`` gives seconds since 1970."""
         self.checks: list[Check] = []
+        self.parting: set[str] = set()
+        """Addresses of connections that are not ended yet, for the call that has shut them out is being answered."""
         self._limit = connections
         self._clock = clock
         self._connections: Counter[Identity] = Counter()
@@ -51,6 +54,13 @@ class Gate:
         if self._clock() >= certificate.ends:  # not its beginning: a clock that is set back ends no connection
             self._check_time(certificate)
         return caller
+
+    def answer_first(self, caller: Caller) -> None:
+        """Keep the connection of a caller who shuts itself out until this task has answered. New calls are refused."""
+        task = asyncio.current_task()
+        assert task is not None
+        self.parting.add(caller.address)
+        task.add_done_callback(lambda _: self.parting.discard(caller.address))
 
     def enter(self, certificate: Certificate, address: str) -> Caller:
         """Admit a new connection, which counts until ``leave``. Raises RpcError."""

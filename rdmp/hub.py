@@ -317,7 +317,7 @@ class Hub(SessionOwner):
         """Ask the gate about every connection now, and end those that it refuses; returns how many."""
         ended = 0
         for session, peer in list(self._sessions.items()):
-            if peer.identity is not None and not session.closing:
+            if peer.identity is not None and not session.closing and peer.identity.address not in self.gate.parting:
                 try:
                     peer.identity = self.gate.check(peer.identity)
                 except RpcError as error:

@@ -68,18 +68,18 @@ class Access:
         seen = [one for one in shown if one is not None and one.identity.subject == subject]
         steps = self._revocations.revoking(subject, seen, by, asked.params.get("reason", ""))
         rest_of_second = 1 - time.time() % 1
+        if subject == by:
+            self._hub.gate.answer_first(asked.peer)
         try:
             sessions = await self._sessions.end(lambda one: one.subject == subject, by, steps)
         except StoreError as error:
             raise RpcError("store_failed", f"{error}; then revoke again") from error
         await self._revocations.load()
         self._hub.changed()
-        connections, untold = 0, list[str]()
-        if subject != by:  # else the answer has to leave before the hub's next review ends the connection
-            connections = self._hub.review()
-            # Certificates count in whole seconds, and what `ca issue` makes after the answer shall be good.
-            await asyncio.sleep(rest_of_second)
-            untold = await self.notices.tell()
+        connections = self._hub.review()
+        # Certificates count in whole seconds, and what `ca issue` makes after the answer shall be good.
+        await asyncio.sleep(rest_of_second)
+        untold = await self.notices.tell()
         return {
             **self._revocations.known[subject], "connections": connections, "sessions": len(sessions),
             "untold": untold, "remains": _REMAINS.get(subject.partition("/")[0]),
@@ -129,9 +129,7 @@ class Access:
         if not found or (len(found) > 1 and "/" not in name):
             hint = similar(name, {one.subject for one in current}) or "; odysseyctl session ls"
             raise RpcError("refused", f"nothing was ended: {name} names {plural(len(found), 'session')}{hint}")
-        ended = await self._end(found, asked.peer.subject)
-        if found[0].subject != asked.peer.subject:  # as in `revoke`
-            self._hub.review()
+        ended = await self._end(found, asked.peer)
         return {"sessions": [one.to_json() for one in ended]}
 
     @answers("login.end", "itself")
@@ -142,12 +140,14 @@ class Access:
             raise RpcError("forbidden", f"{peer.subject} has not signed in by `odysseyctl login`")
         serial, every = peer.certificate.serial, asked.params.get("all", False)
         own = (one for one in self._sessions.current() if one.subject == peer.subject)
-        ended = await self._end([one for one in own if every or one.id == serial], peer.subject)
+        ended = await self._end([one for one in own if every or one.id == serial], peer)
         return {"sessions": [one.to_json() for one in ended]}
 
-    async def _end(self, sessions: list[Session], by: str) -> list[Session]:
+    async def _end(self, sessions: list[Session], peer: Caller) -> list[Session]:
         """A thief must not stay in because a disk is full: what cannot be stored counts all the same."""
-        ids = {one.id for one in sessions}
+        ids, by = {one.id for one in sessions}, peer.subject
+        if peer.certificate is not None and peer.certificate.serial in ids:
+            self._hub.gate.answer_first(peer)
         try:
             self._halt.check_store()
             async with asyncio.timeout(SAVE_SECONDS):
@@ -157,3 +157,5 @@ class Access:
             why = str(error).removeprefix("nothing was done: ") or "the store does not answer"
             text = f"it is ended, and not stored yet: end it again if odysseyd stops before the store is back ({why})"
             raise RpcError("store_failed", text) from error
+        finally:
+            self._hub.review()

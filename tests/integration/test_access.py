@@ -109,6 +109,16 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
     await whole.stop()
 
 
+async def test_who_revokes_the_own_certificate_is_answered_and_then_shut_out(site: Site) -> None:
+    await site.stop()
+    site.roles["root"] = {"subjects": ["operator/bob"], "allow": [{"services": ["ca.revoke"]}]}
+    await site.start()
+    async with site.client(bob := site.issue("operator", "bob")) as client, site.client(bob):
+        assert (await client.call("ca.revoke", {"subject": "operator/bob"}))["connections"] == 1
+        with pytest.raises(RpcError):
+            await client.call("status")
+
+
 async def test_a_revocation_holds_at_each_port_and_after_a_restart(site: Site) -> None:
     old = [site.issue("operator", "bob"), await site.enrol("bob")]
     async with site.client(old[0]) as client:
