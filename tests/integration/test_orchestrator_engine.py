@@ -1,186 +1,23 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""The engine on a real store, with transactions that abort or stay open as a test says, and hosts that go away."""
+"""Calls in the engine: their limits, their locks, and what stays of one that fails."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from pathlib import Path
+from collections.abc import Mapping
 from typing import Any
 
 import pytest
 
-from odyssey.config import OrchestratorLimits
-from odyssey.deciding import joining
-from odyssey.model.holdings import Holdings, Needs, Volume
-from odyssey.model.naming import CONTROLLER
-from odyssey.orchestrator.calls import PREFIX, CallBook
-from odyssey.orchestrator.decider import Decider
-from odyssey.orchestrator.engine import Engine
-from odyssey.orchestrator.halt import Halt
-from odyssey.orchestrator.steps import Outcome
-from odyssey.planning.goals import ApplyGoal, WithdrawGoal
-from odyssey.planning.steps import TransactionStep
-from odyssey.state.decisions import StoreDecisionLog
-from odyssey.state.sqlite import SqliteStore
-from odyssey.state.view import StateView
-from rdmp.records import TxRecord
+from odyssey.model.holdings import Volume
+from odyssey.planning.goals import ApplyGoal
 from rdmp.rpc import RpcError
-from tests.unit.planning.worlds import inventory, network, opening, platform
+from tests.integration import engine_world
+from tests.integration.engine_world import LIMITS, STATEFUL, Json, World, unheard
+from tests.unit.planning.worlds import inventory, network, platform
 from tests.waiting import PATIENCE, until
 
-Json = dict[str, Any]
-LIMITS = OrchestratorLimits(lock_wait=0.3, settle_interval=0.1, calls=2)
-STATEFUL = {"volume": "/data"}
-
-
-class Participants:
-    """Whoever is there answers; nobody does anything."""
-
-    def __init__(self, hosts: Iterable[str]) -> None:
-        self.hosts = set(hosts)
-        self.volumes: dict[str, dict[str, Volume]] = {}
-
-    def present(self) -> dict[str, float]:
-        return dict.fromkeys(self.hosts | {CONTROLLER}, 0.0)
-
-    async def wait_for(self, *_: Any) -> None:
-        return None
-
-    async def holdings(self, needs: Needs) -> dict[str, Holdings]:
-        images = dict.fromkeys(needs.images, "sha256:" + "0" * 64)
-        return {host: Holdings(images, volumes=self.volumes.get(host), exchange="[::]:7422") for host in self.hosts}
-
-    async def holdings_for_many(self, needs: Needs) -> dict[str, Holdings]:
-        return await self.holdings(needs)
-
-    def agents(self) -> frozenset[str]:
-        return frozenset(self.hosts)
-
-    async def ask(self, *_: Any) -> Mapping[str, Any]:
-        raise RpcError("unknown_method", "of the version before")
-
-    async def try_ask(self, *_: Any) -> None:
-        return None
-
-    async def connections(self, nodes: Iterable[tuple[str, str]]) -> dict[str, int]:
-        return {name: 0 for name, _ in nodes}
-
-    async def compiled(self, *_: Any) -> None:
-        return None
-
-    async def switches(self) -> frozenset[str]:
-        return frozenset({"sw1", "sw2"})
-
-    async def ports(self) -> dict[str, frozenset[int]]:
-        return {"sw1": frozenset({1, 2, 3, 101, 201})}
-
-
-class Images:
-    """Every host has every image."""
-
-    async def bring(self, *_: Any) -> Mapping[str, str]:
-        return {}
-
-
-class Runner:
-    """Decides each transaction by its title: done, aborted, or committed and still open."""
-
-    def __init__(self, log: StoreDecisionLog) -> None:
-        self._log = log
-        self.fate: Callable[[str], str] = lambda title: "done"
-        self.refuses = False
-        self.given_up: list[str] = []
-        self.may_go_on = asyncio.Event()
-        self.may_go_on.set()
-        self.preparing: dict[str, asyncio.Event] = {}
-        """By title, what a transaction waits for before it is decided."""
-        self.copied: asyncio.Queue[str | None] = asyncio.Queue()
-
-    async def copy(self, *_: Any) -> str | None:
-        return await self.copied.get()
-
-    async def transact(self, tx: str, _number: int, step: TransactionStep, _told: Any, _own: bool) -> Outcome:
-        await self.may_go_on.wait()
-        record = await self._log.create(
-            TxRecord(
-                id=tx, seq=0, epoch=1, revision=0, state="preparing", participants=step.participants,
-                stages=step.stages, changes=step.changes, events=step.events, objects=step.objects, done={},
-                degraded={}, reason=None, finished=False, deadline=step.deadline,
-            )
-        )  # fmt: skip
-        if step.title in self.preparing:
-            await self.preparing[step.title].wait()
-        fate = self.fate(step.title)
-        if fate == "aborted":
-            record = await self._log.decide(tx, record.revision, "aborted", "as the test says")
-        else:
-            record = await self._log.decide(tx, record.revision, "committed", None)
-        record = record if fate == "open" else await self._log.advance(tx, record.revision, {}, {}, True)
-        return Outcome(record, refused=self.refuses)
-
-    async def do_without(self, hosts: Mapping[str, str]) -> None:
-        self.given_up += hosts
-
-    async def may_succeed(self, _record: TxRecord) -> bool:
-        return False
-
-    async def drain(self, *_: Any) -> None:
-        return None
-
-    async def until(self, *_: Any) -> None:
-        await asyncio.sleep(0.01)
-
-
-class World:
-    """An engine with what it stands on."""
-
-    def __init__(self, store: SqliteStore, kept: int = 1000) -> None:
-        self.store = store
-        self.view = StateView()
-        self.log = StoreDecisionLog(store, self.view)
-        self.calls = CallBook(store, kept=kept)
-        self.participants = Participants(["h1", "h2", "h3"])
-        self.runner = Runner(self.log)
-
-    async def start(self) -> None:
-        await self.log.load()
-        self.engine = Engine(self.view, self.calls, self.participants, self.runner, LIMITS, Halt(self.store))  # type: ignore[arg-type]
-        self.decider = Decider(self.engine, self.view, self.participants, None, None, Images(), None, 1.0)  # type: ignore[arg-type]
-
-    async def call(self, service: str, call_id: str, system: Json, **options: Any) -> Mapping[str, Any]:
-        request = {"SYSServiceID": service, "id": call_id, "data": [{"System": system}], "options": options}
-        return await self.engine.submit(request, "operator/test", _unheard)
-
-    async def apply(self, document: Json, call_id: str = "apply", hosts: int = 3, **capacity: Any) -> None:
-        if "inventory" not in self.view.documents:
-            await self.call("setInventory", "inventory", {"document": inventory(hosts, **capacity)})
-        assert (await self.call("addPlatform", call_id, {"document": document}))["state"] in ("done", "pending")
-
-    async def decide(self) -> None:
-        """Look once, and carry out what is wanted."""
-        await self.decider.once()
-        await self.decider.idle()
-
-    def hosts(self) -> dict[str, str]:
-        return {node["node"]: node["host"] for node in self.view.values("node/")}
-
-    async def kept(self) -> list[str]:
-        return [item.value["id"] for item in await self.store.list(PREFIX)]
-
-
-async def _unheard(_message: Mapping[str, Any]) -> None:
-    return None
-
-
-@pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
-    store = SqliteStore(tmp_path)
-    await store.open()
-    made = World(store, kept=20)
-    await made.start()
-    yield made
-    await store.close()
+world = engine_world.world
 
 
 def add(count: int = 1) -> Json:
@@ -264,30 +101,6 @@ async def test_a_call_that_breaks_inside_is_stored_as_failed_and_taken_up_again(
     assert call.answer["error"]["code"] == "internal" and "a fault of ours" in call.answer["error"]["message"]
 
 
-async def test_draining_nodes_of_an_absent_host_cost_nothing_and_are_settled_when_it_is_back(world: World) -> None:
-    await world.apply(platform({"app": network(1, count=3), "db": network(2, count=3)}))
-    world.runner.fate = lambda title: "aborted" if title.startswith("retire") else "done"
-    for name in ("app", "db"):
-        victim = next(node for node, host in world.hosts().items() if host == "h3" and f"-{name}-" in node)
-        system = {"platform": "shop", "Network": {"name": name, "Node": {"name": victim}}}
-        assert (await world.call("removeNode", f"rm-{name}", system))["state"] == "failed"
-    world.participants.hosts.discard("h3")
-    world.runner.fate = lambda title: "done"
-    syncs, kept = world.store.syncs, await world.kept()
-    for _ in range(60):
-        await world.decide()
-    assert world.store.syncs == syncs and await world.kept() == kept
-    world.participants.hosts.add("h3")
-    assert world.engine.locks.take({"network/shop/db"}, "somebody")
-    await world.decide()
-    draining = [node["node"] for node in world.view.values("node/") if node["phase"] == "draining"]
-    assert len(draining) == 1 and "-db-" in draining[0], "a network that somebody works on holds up no other one"
-    await world.engine.locks.release("somebody")
-    await world.decide()
-    assert not [node for node in world.view.values("node/") if node["phase"] == "draining"]
-    assert await world.kept() == kept
-
-
 async def test_a_call_runs_although_its_caller_left_while_it_was_being_stored(world: World) -> None:
     calling = asyncio.create_task(world.call("setInventory", "left", {"document": inventory(3)}))
     await asyncio.sleep(0)
@@ -307,7 +120,7 @@ async def test_whoever_takes_up_the_call_of_another_is_named_in_its_records(worl
     named: list[str] = []
     world.engine.on_start.append(lambda work: named.append(work.call.by))
     request = {"SYSServiceID": "addNode", "id": "add", "data": [{"System": add()}]}
-    assert (await world.engine.submit(request, "user/bob", _unheard))["state"] == "done"
+    assert (await world.engine.submit(request, "user/bob", unheard))["state"] == "done"
     assert named == ["user/bob"]
 
 
@@ -342,7 +155,7 @@ async def test_a_role_for_one_platform_leaves_room_for_the_calls_of_others(world
 
     def confined(call_id: str) -> asyncio.Task[Mapping[str, Any]]:
         request = {"SYSServiceID": "addNode", "id": call_id, "data": [{"System": add()}]}
-        return asyncio.create_task(world.engine.submit(request, "user/bob", _unheard, lambda name: name == "shop"))
+        return asyncio.create_task(world.engine.submit(request, "user/bob", unheard, lambda name: name == "shop"))
 
     async with asyncio.timeout(PATIENCE):
         first = confined("first")
@@ -367,17 +180,6 @@ async def test_an_id_whose_answer_is_no_longer_kept_is_not_used_for_something_el
     assert refused.value.code == "call_id_reused"
 
 
-async def test_what_fails_is_not_tried_again_at_once(world: World) -> None:
-    """Whoever refuses may go on to do so, and each try is a transaction that is stored."""
-    await world.apply(platform({"app": network(1, count=2)}))
-    world.runner.fate = lambda title: "aborted" if title.startswith("retire") else "done"
-    await world.call("scaleNetwork", "down", {"platform": "shop", "Network": {"name": "app", "count": 1}})
-    before = len(world.view.entries)
-    for _ in range(5):
-        await world.decide()
-    assert len(world.view.entries) == before + 1
-
-
 async def test_nodes_of_a_plan_that_is_over_are_no_longer_to_come_while_its_call_watches(world: World) -> None:
     def document(version: str) -> Json:
         app = network(1, count=2, environment={"V": version})
@@ -398,53 +200,6 @@ async def test_nodes_of_a_plan_that_is_over_are_no_longer_to_come_while_its_call
     assert not world.engine.seen().pending
     for one in watching:
         one.cancel()
-
-
-async def test_only_an_agent_that_answers_can_lack_a_node(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def empty(*_: Any) -> Json:
-        return {"nodes": {}}
-
-    await world.apply(platform({"app": network(1, count=1)}))
-    assert not (await world.decider.look()).unkept
-    monkeypatch.setattr(world.participants, "ask", empty)
-    assert (await world.decider.look()).unkept == {"shop-app-1"}
-
-
-async def test_only_what_a_host_has_tried_speaks_against_a_revision(world: World) -> None:
-    await world.apply(platform({"app": network(1, count=2)}))
-    world.runner.fate = lambda title: "aborted" if title.startswith("start") else "done"
-    changed = platform({"app": network(1, count=2, environment={"V": "2"})})
-    watching = asyncio.create_task(world.apply(changed, "rolling"))
-    await until(lambda: world.view.state().rollout("shop/app").active, "the rollout")
-    await until(lambda: not world.engine.locks.taken(), "the call has left the network to odysseyd")
-    for refuses in (False, True):
-        world.runner.refuses = refuses
-        world.decider.resume()
-        await world.decide()
-        assert bool((await world.decider.look()).tries) is refuses
-    watching.cancel()
-
-
-async def test_starts_that_failed_together_speak_against_nobody_and_are_tried_one_by_one(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(joining, "LARGE", 0)
-    await world.apply(platform({f"n{number}": network(number, count=3) for number in range(1, 9)}))
-    world.participants.hosts.remove("h3")
-    await world.call("loseHost", "lose", {"Host": {"name": "h3"}})
-    titles: list[str] = []
-
-    def fate(title: str) -> str:
-        titles.append(title)
-        return "aborted" if "shop-n1-" in title else "done"
-
-    world.runner.fate, world.runner.refuses = fate, True
-    await world.decide()
-    assert [title.count("shop-") for title in titles] == [2] * joining.APART
-    assert not (await world.decider.look()).tries
-    await world.decide()
-    assert [title.count("shop-") for title in titles[joining.APART :]] == [1, 1]
-    assert set((await world.decider.look()).tries) == {"shop/n1/1"}
 
 
 async def test_odysseyd_does_not_watch_a_rollout_that_it_has_begun_itself(world: World) -> None:
@@ -516,65 +271,3 @@ async def test_tasks_of_two_platforms_run_side_by_side_and_one_that_fails_leaves
     starts.set()
     assert (await blog)["state"] == "done" and (await shop)["error"]["undone"] is True
     assert set(world.view.state().platforms) == {"blog"} and not world.engine.locks.taken()
-
-
-async def _updating(world: World, revision: int) -> asyncio.Task[Any]:
-    """Begin an update of shop/app; returns the call that watches it."""
-    document = platform({"app": network(1, count=2, environment={"V": str(revision)})})
-    watching = asyncio.create_task(world.call("addPlatform", f"to-{revision}", {"document": document}))
-    await until(lambda: world.view.state().rollout("shop/app").to == revision and not world.engine.locks.taken())
-    return watching
-
-
-async def test_a_new_revision_does_not_show_why_the_one_before_waited(world: World) -> None:
-    await world.apply(platform({"app": network(1, count=2)}))
-    world.runner.fate = lambda title: "aborted" if title.startswith("start") else "done"
-    first = await _updating(world, 2)
-    await world.decide()
-    await world.decide()
-    assert "shop/app" in world.decider.waits
-    second = await _updating(world, 3)
-    assert "shop/app" not in world.decider.waits
-    first.cancel()
-    second.cancel()
-
-
-async def test_a_start_with_ports_that_were_corrected_meanwhile_speaks_against_nobody(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def document(port: int) -> Json:
-        return platform({"app": network(1, count=3, dependsOn={"db": opening(port)}), "db": network(2, count=3)})
-
-    async def fails(*_: Any) -> Json:
-        world.view.apply(world.view.index, {"platform/shop": document(5432)})
-        return {"state": "failed", "error": {"message": "not healthy", "refused": True}}
-
-    await world.apply(document(5433))
-    world.participants.hosts.remove("h3")
-    await world.call("loseHost", "lose", {"Host": {"name": "h3"}})
-    monkeypatch.setattr(world.engine, "pursue", fails)
-    await world.decide()
-    assert set((await world.decider.look()).tries) == {"shop/db/1"}
-
-
-async def test_failures_are_not_forgiven_during_the_next_try(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    await world.apply(platform({"db": network(1, count=1, stateful=STATEFUL)}))
-    await world.engine.pursue(WithdrawGoal("shop", "db", ("shop-db-1",), "no power", ill=True), "no power", "test")
-    world.runner.fate = lambda title: "aborted" if title.startswith("start") else "done"
-    world.runner.refuses = True
-
-    async def failures() -> int:
-        return (await world.decider.look()).tried("shop/db", 1).count
-
-    async with asyncio.timeout(PATIENCE):
-        while not await failures():
-            await world.decide()
-            await asyncio.sleep(0)
-    world.runner.may_go_on.clear()
-    await world.decider.once()
-    await until(lambda: world.engine.starting("shop-db-1"), "the second try")
-    monkeypatch.setattr("odyssey.orchestrator.decider.FORGIVEN", 0.0)
-    assert await failures() == 1
-    world.runner.may_go_on.set()
-    await world.decider.idle()
-    assert await failures() == 0

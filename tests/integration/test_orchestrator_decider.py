@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What odysseyd does by itself through the engine: when it tries again, and whom a failure speaks against."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from odyssey.deciding import joining
+from odyssey.planning.goals import WithdrawGoal
+from tests.integration import engine_world
+from tests.integration.engine_world import STATEFUL, Json, World
+from tests.unit.planning.worlds import network, opening, platform
+from tests.waiting import PATIENCE, until
+
+world = engine_world.world
+
+
+async def test_draining_nodes_of_an_absent_host_cost_nothing_and_are_settled_when_it_is_back(world: World) -> None:
+    await world.apply(platform({"app": network(1, count=3), "db": network(2, count=3)}))
+    world.runner.fate = lambda title: "aborted" if title.startswith("retire") else "done"
+    for name in ("app", "db"):
+        victim = next(node for node, host in world.hosts().items() if host == "h3" and f"-{name}-" in node)
+        system = {"platform": "shop", "Network": {"name": name, "Node": {"name": victim}}}
+        assert (await world.call("removeNode", f"rm-{name}", system))["state"] == "failed"
+    world.participants.hosts.discard("h3")
+    world.runner.fate = lambda title: "done"
+    syncs, kept = world.store.syncs, await world.kept()
+    for _ in range(60):
+        await world.decide()
+    assert world.store.syncs == syncs and await world.kept() == kept
+    world.participants.hosts.add("h3")
+    assert world.engine.locks.take({"network/shop/db"}, "somebody")
+    await world.decide()
+    draining = [node["node"] for node in world.view.values("node/") if node["phase"] == "draining"]
+    assert len(draining) == 1 and "-db-" in draining[0], "a network that somebody works on holds up no other one"
+    await world.engine.locks.release("somebody")
+    await world.decide()
+    assert not [node for node in world.view.values("node/") if node["phase"] == "draining"]
+    assert await world.kept() == kept
+
+
+async def test_what_fails_is_not_tried_again_at_once(world: World) -> None:
+    """Whoever refuses may go on to do so, and each try is a transaction that is stored."""
+    await world.apply(platform({"app": network(1, count=2)}))
+    world.runner.fate = lambda title: "aborted" if title.startswith("retire") else "done"
+    await world.call("scaleNetwork", "down", {"platform": "shop", "Network": {"name": "app", "count": 1}})
+    before = len(world.view.entries)
+    for _ in range(5):
+        await world.decide()
+    assert len(world.view.entries) == before + 1
+
+
+async def test_only_an_agent_that_answers_can_lack_a_node(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def empty(*_: Any) -> Json:
+        return {"nodes": {}}
+
+    await world.apply(platform({"app": network(1, count=1)}))
+    assert not (await world.decider.look()).unkept
+    monkeypatch.setattr(world.participants, "ask", empty)
+    assert (await world.decider.look()).unkept == {"shop-app-1"}
+
+
+async def test_only_what_a_host_has_tried_speaks_against_a_revision(world: World) -> None:
+    await world.apply(platform({"app": network(1, count=2)}))
+    world.runner.fate = lambda title: "aborted" if title.startswith("start") else "done"
+    changed = platform({"app": network(1, count=2, environment={"V": "2"})})
+    watching = asyncio.create_task(world.apply(changed, "rolling"))
+    await until(lambda: world.view.state().rollout("shop/app").active, "the rollout")
+    await until(lambda: not world.engine.locks.taken(), "the call has left the network to odysseyd")
+    for refuses in (False, True):
+        world.runner.refuses = refuses
+        world.decider.resume()
+        await world.decide()
+        assert bool((await world.decider.look()).tries) is refuses
+    watching.cancel()
+
+
+async def test_starts_that_failed_together_speak_against_nobody_and_are_tried_one_by_one(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(joining, "LARGE", 0)
+    await world.apply(platform({f"n{number}": network(number, count=3) for number in range(1, 9)}))
+    world.participants.hosts.remove("h3")
+    await world.call("loseHost", "lose", {"Host": {"name": "h3"}})
+    titles: list[str] = []
+
+    def fate(title: str) -> str:
+        titles.append(title)
+        return "aborted" if "shop-n1-" in title else "done"
+
+    world.runner.fate, world.runner.refuses = fate, True
+    await world.decide()
+    assert [title.count("shop-") for title in titles] == [2] * joining.APART
+    assert not (await world.decider.look()).tries
+    await world.decide()
+    assert [title.count("shop-") for title in titles[joining.APART :]] == [1, 1]
+    assert set((await world.decider.look()).tries) == {"shop/n1/1"}
+
+
+async def _updating(world: World, revision: int) -> asyncio.Task[Any]:
+    """Begin an update of shop/app; returns the call that watches it."""
+    document = platform({"app": network(1, count=2, environment={"V": str(revision)})})
+    watching = asyncio.create_task(world.call("addPlatform", f"to-{revision}", {"document": document}))
+    await until(lambda: world.view.state().rollout("shop/app").to == revision and not world.engine.locks.taken())
+    return watching
+
+
+async def test_a_new_revision_does_not_show_why_the_one_before_waited(world: World) -> None:
+    await world.apply(platform({"app": network(1, count=2)}))
+    world.runner.fate = lambda title: "aborted" if title.startswith("start") else "done"
+    first = await _updating(world, 2)
+    await world.decide()
+    await world.decide()
+    assert "shop/app" in world.decider.waits
+    second = await _updating(world, 3)
+    assert "shop/app" not in world.decider.waits
+    first.cancel()
+    second.cancel()
+
+
+async def test_a_start_with_ports_that_were_corrected_meanwhile_speaks_against_nobody(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def document(port: int) -> Json:
+        return platform({"app": network(1, count=3, dependsOn={"db": opening(port)}), "db": network(2, count=3)})
+
+    async def fails(*_: Any) -> Json:
+        world.view.apply(world.view.index, {"platform/shop": document(5432)})
+        return {"state": "failed", "error": {"message": "not healthy", "refused": True}}
+
+    await world.apply(document(5433))
+    world.participants.hosts.remove("h3")
+    await world.call("loseHost", "lose", {"Host": {"name": "h3"}})
+    monkeypatch.setattr(world.engine, "pursue", fails)
+    await world.decide()
+    assert set((await world.decider.look()).tries) == {"shop/db/1"}
+
+
+async def test_failures_are_not_forgiven_during_the_next_try(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    await world.apply(platform({"db": network(1, count=1, stateful=STATEFUL)}))
+    await world.engine.pursue(WithdrawGoal("shop", "db", ("shop-db-1",), "no power", ill=True), "no power", "test")
+    world.runner.fate = lambda title: "aborted" if title.startswith("start") else "done"
+    world.runner.refuses = True
+
+    async def failures() -> int:
+        return (await world.decider.look()).tried("shop/db", 1).count
+
+    async with asyncio.timeout(PATIENCE):
+        while not await failures():
+            await world.decide()
+            await asyncio.sleep(0)
+    world.runner.may_go_on.clear()
+    await world.decider.once()
+    await until(lambda: world.engine.starting("shop-db-1"), "the second try")
+    monkeypatch.setattr("odyssey.orchestrator.decider.FORGIVEN", 0.0)
+    assert await failures() == 1
+    world.runner.may_go_on.set()
+    await world.decider.idle()
+    assert await failures() == 0
