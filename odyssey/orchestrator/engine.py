@@ -22,6 +22,7 @@ from odyssey.model.naming import CONTROLLER, NAMES, NETCONF, network_document, n
 from odyssey.model.sight import IN_WORK
 from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.calls import Call, CallBook, is_joint
+from odyssey.orchestrator.commons import Commons
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions
@@ -70,6 +71,7 @@ class Engine:
         self._running: dict[str, Work] = {}
         self.started = asyncio.get_running_loop().time()
         self.locks = LockTable(view.held)
+        self._commons = Commons(self.locks, limits)
         self.waits: Mapping[str, str] = {}
         """By network, why it is not as wanted yet although nobody works on it."""
         self.waited = Snapshot()
@@ -313,8 +315,8 @@ class Engine:
         replans = int(self._limits.replans)
         while True:
             planned, end = await self._attempt(work, planned)
-            if end is OUTDATED:  # each time one more task is done, so this ends
-                work.tell({"kind": "message", "text": "planning the rest once more: others went ahead during the task"})
+            if end is OUTDATED:  # each time somebody has come a step further, so this ends
+                work.tell({"kind": "message", "text": "planning the rest once more: others went ahead"})
             elif replans and end.avoid.keys() - work.avoid.keys():
                 replans -= 1
                 work.avoid |= end.avoid
@@ -322,7 +324,7 @@ class Engine:
             else:
                 return planned, end
             try:
-                _, planned, _ = await self._begin(work)
+                planned = await self._anew(work, planned)
             except RpcError as refused:
                 return planned, end.without_a_way(refused)
 
@@ -331,8 +333,13 @@ class Engine:
         if (pull := planned.pull()) is not None:
             if (end := await self._steps(work, pull)).state != "done":
                 return planned, end
-            _, planned, _ = await self._begin(work)
+            planned = await self._anew(work, planned)
         return planned, await self._steps(work, planned)
+
+    async def _anew(self, work: Work, planned: Plan) -> Plan:
+        """Another plan. Nobody sees meanwhile which subnets and VLANs it has chosen, so nobody may take any."""
+        await self._commons.regain(work, planned)
+        return (await self._begin(work))[1]
 
     async def _undo(self, work: Work, goal: Goal | None) -> Mapping[str, Any] | None:
         """Lead back by compensating transactions; tells what failed, None if nothing did."""
@@ -369,12 +376,11 @@ class Engine:
 
     async def _begin(self, work: Work, *, tell: bool = True) -> tuple[Goal, Plan, Snapshot]:
         """Plan, and take the plan's locks in the same step of the event loop; who is undoing may have them."""
-        loop = asyncio.get_running_loop()
-        end = loop.time() + self._limits.lock_wait
+        end = asyncio.get_running_loop().time() + self._limits.lock_wait
         while True:
             goal, planned, snapshot = await self._plan(work)
             if (work.undoing and not work.outdated) or self.locks.take(planned.locks, work.call.id):
-                work.placements, work.outdated = planned.placements(), False
+                work.placements, work.outdated, work.overtaken = planned.placements(), False, False
                 if tell and not work.undoing:
                     work.tell({
                         "kind": "plan", "index": planned.index, "changes": planned.to_json()["changes"],
@@ -382,22 +388,12 @@ class Engine:
                         "steps": [{"step": number, "title": one.title} for number, one in enumerate(planned.steps, 1)],
                     })  # fmt: skip
                 return goal, planned, snapshot
-            conflict = self.locks.conflict(planned.locks, work.call.id) or ""
-            if snapshot.hidden:  # people name calls after what they change
-                conflict = conflict.partition(" (")[0]
-            late = f"{conflict} is still being changed after {self._limits.lock_wait:g} s; repeat later"
-            busy = RpcError("busy", late)
-            if work.own:
-                raise RpcError("busy", f"it waits for {conflict}")
-            work.tell({"kind": "message", "text": f"waiting for {conflict}"})
-            try:
-                await self.locks.wait(max(0.0, min(end - loop.time(), self._limits.settle_interval)))
-            except TimeoutError:
-                if loop.time() >= end:
-                    raise busy from None
+            await self._commons.wait(work, planned.locks, end)
 
     async def _steps(self, work: Work, planned: Plan, first: int = 1) -> End:
         for number, step in enumerate(planned.steps, first):
+            if not await self._commons.allow(work, planned, step):
+                return OUTDATED
             work.doing = step.title
             if isinstance(step, DrainStep | LingerStep):
                 if step.yields and not work.options.get("atomic"):  # else the way back needs the network as it is
@@ -474,7 +470,10 @@ class Engine:
         # A task may take a day, and needs only its own objects: it has no more when odysseyd runs it for an update.
         if lends := bool(step.passing) and not work.own:
             await self.locks.lend(work.call.id, step.objects)
-        outcome = await self._runner.transact(tx_id, number, stamped, work.tell, work.own)
+        try:
+            outcome = await self._runner.transact(tx_id, number, stamped, work.tell, work.own)
+        finally:
+            self._commons.changed(work, self._running.values())
         if lends:
             work.outdated |= await self.locks.reclaim(work.call.id)
         return outcome

@@ -15,8 +15,8 @@ class LockTable:
     Objects of unfinished transactions count as held too (`also_held`), so a restart loses no lock: it follows from the
     store. All locks of a call are taken in one step, hence no deadlock.
 
-    A call that waits long can `lend` what it holds. Then anybody may take `ALL_PLATFORMS`, and a change of the
-    inventory all of it; for everybody else it stays held.
+    A call that waits long can `lend` what it holds. Then a change of the inventory may take it;
+    for everybody else it stays held.
     """
 
     def __init__(self, also_held: Callable[[], Set[str]]) -> None:
@@ -29,9 +29,9 @@ class LockTable:
     def conflict(self, names: Collection[str], me: str | None = None) -> str | None:
         """The first of `names` that others than `me` hold, and who, as text for people; None if all are free."""
         elsewhere = self._also_held()
-        borrows = names if "inventory" in names and ALL_PLATFORMS in names else (ALL_PLATFORMS,)
+        borrows = "inventory" in names and ALL_PLATFORMS in names
         for name in sorted(names):
-            holder = self._holders.get(name) if name in borrows else self.holder(name)
+            holder = self._holders.get(name) if borrows else self.holder(name)
             if holder not in (None, me):
                 return f"{name} (held by call {holder})"
             if name in elsewhere:
@@ -41,6 +41,10 @@ class LockTable:
     def holder(self, name: str) -> str | None:
         """The call that holds an object, or else has lent it."""
         return self._holders.get(name) or next((one for one, lent in self._lent.items() if name in lent), None)
+
+    def held_by(self, holder: str) -> frozenset[str]:
+        """What one call holds."""
+        return frozenset(name for name, one in self._holders.items() if one == holder)
 
     def taken(self, but: str = "") -> frozenset[str]:
         """Everything that somebody holds, `but` for one call."""
@@ -60,7 +64,7 @@ class LockTable:
 
     async def lend(self, holder: str, keep: Collection[str]) -> None:
         """Lend everything that `holder` has but for `keep`, until `reclaim` or `release`."""
-        self._lent[holder] = frozenset(name for name, one in self._holders.items() if one == holder).difference(keep)
+        self._lent[holder] = self.held_by(holder).difference(keep)
         await self._free(holder, keep)
 
     async def reclaim(self, holder: str) -> bool:

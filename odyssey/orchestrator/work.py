@@ -34,6 +34,8 @@ class Work:
     """Whether it leads back by now, to what was there before."""
     outdated: bool = False
     """Whether others have had its locks since its plan was made."""
+    overtaken: bool = False
+    """Whether others have changed what all platforms have in common since then."""
     own: bool = False
     """Whether nobody asked for it: then it waits for nobody, and is looked at anew."""
     trigger: Mapping[str, str] = field(default_factory=dict)
@@ -160,5 +162,5 @@ class End:
         return replace(self, error={**error, "faults": [fault.to_json() for fault in refused.faults]})
 
 
-OUTDATED = End("failed", {"code": "refused", "message": "the cluster was changed while a task ran"})
+OUTDATED = End("failed", {"code": "refused", "message": "the cluster was changed meanwhile"})
 """The rest has to be planned anew; the call fails only if that is refused."""

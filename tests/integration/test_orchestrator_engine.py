@@ -267,7 +267,7 @@ async def test_tasks_of_two_platforms_run_side_by_side_and_one_that_fails_leaves
     blog_ends.set()
     await until(lambda: "blog.3" in world.view.entries, "the nodes of blog start")
     shop_ends.set()
-    assert not (await asyncio.wait([shop], timeout=0.1))[0], "it waits for what it has lent"
+    assert (await shop)["error"]["undone"] is True
     starts.set()
-    assert (await blog)["state"] == "done" and (await shop)["error"]["undone"] is True
+    assert (await blog)["state"] == "done"
     assert set(world.view.state().platforms) == {"blog"} and not world.engine.locks.taken()

@@ -53,6 +53,7 @@ class ApplyGoal(Goal):
         }
         builder.counts |= _woken(builder, wanted)
         locks = {ALL_PLATFORMS, platform_document(wanted.name), *map(network_document, keys_of(wanted))}
+        locks |= _related(builder.now, wanted) & builder.now.reserved
         # What nodes have that are to be replaced stays until they are: the orchestrator closes it afterwards.
         rolling = replaced(builder.now, wanted)
         leaving: list[Network] = []
@@ -150,6 +151,13 @@ def _require_possible(now: Snapshot, wanted: Platform) -> None:
         raise PlanRefused(*faults)
     for network in (one for one in wanted.networks.values() if one.shares):
         require_near(now, network)
+
+
+def _related(now: Snapshot, wanted: Platform) -> set[str]:
+    """Locks of the platforms on which one stands, and that stand on it: their nodes start and go in an order."""
+    below = {key.partition("/")[0] for key in wanted.users}
+    above = {other for users in users_elsewhere(wanted.name, now).values() for other, _ in users}
+    return set(map(platform_document, below | above))
 
 
 def _pull_first(builder: Builder, networks: Iterable[Network]) -> None:

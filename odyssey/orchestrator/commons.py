@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The locks that all platforms have in common are held for a transaction, not for a plan.
+
+Pulls, starts and drains take as long as a platform's document allows, and nobody else shall wait for those. So a plan
+lets go during such steps, and is made anew if somebody has changed what is common when it needs that again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterable
+
+from odyssey.config import OrchestratorLimits
+from odyssey.orchestrator.locks import LockTable
+from odyssey.orchestrator.work import Work
+from odyssey.planning.builder import ALL_PLATFORMS
+from odyssey.planning.steps import Plan, Step, TransactionStep
+from rdmp.rpc import RpcError
+
+
+def _is_common(name: str) -> bool:
+    """The document of a switch that NETCONF configures has the VLANs of all platforms."""
+    return name == ALL_PLATFORMS or name.startswith("device/")
+
+
+class Commons:
+    """Takes and frees those locks step by step, for the plans that have `ALL_PLATFORMS`."""
+
+    def __init__(self, locks: LockTable, limits: OrchestratorLimits) -> None:
+        self._locks = locks
+        self._limits = limits
+
+    async def allow(self, work: Work, planned: Plan, step: Step) -> bool:
+        """Let `work` hold just what `step` needs; False if that has to be planned anew. Raises RpcError `busy`."""
+        if ALL_PLATFORMS not in planned.locks:
+            return True
+        if isinstance(step, TransactionStep) and not step.nodes:
+            await self.regain(work, planned, step.objects)
+            return not work.overtaken
+        await self.leave(work)
+        return True
+
+    async def leave(self, work: Work) -> None:
+        """Free whatever `work` has of them."""
+        mine = self._locks.held_by(work.call.id)
+        await self._locks.release(work.call.id, {name for name in mine if not _is_common(name)})
+
+    async def regain(self, work: Work, planned: Plan, objects: Iterable[str] = ()) -> None:
+        """Take `ALL_PLATFORMS` back, and what is common of `objects`. Raises RpcError `busy`."""
+        names = planned.locks & {ALL_PLATFORMS, *filter(_is_common, objects)}
+        loop, me = asyncio.get_running_loop(), work.call.id
+        end = loop.time() + self._limits.lock_wait
+        while not self._locks.take(names - self._locks.held_by(me), me):
+            await self.wait(work, names, end)
+
+    async def wait(self, work: Work, names: frozenset[str], end: float) -> None:
+        """Wait a while for locks that `work` could not take. Raises RpcError `busy` from the loop's time `end` on."""
+        conflict = self._locks.conflict(names, work.call.id) or ""
+        if work.confined:  # people name calls after what they change
+            conflict = conflict.partition(" (")[0]
+        if work.own:
+            raise RpcError("busy", f"it waits for {conflict}")
+        if (left := end - asyncio.get_running_loop().time()) <= 0:
+            text = f"{conflict} is still being changed after {self._limits.lock_wait:g} s; repeat later"
+            raise RpcError("busy", text)
+        work.tell({"kind": "message", "text": f"waiting for {conflict}"})
+        await self.leave(work)  # whom it waits for may need them to come to an end
+        with contextlib.suppress(TimeoutError):
+            await self._locks.wait(min(left, self._limits.settle_interval))
+
+    def changed(self, work: Work, running: Iterable[Work]) -> None:
+        """After a transaction of `work`: if it had what is common, the plans of the others may be wrong about that."""
+        if self._locks.holder(ALL_PLATFORMS) == work.call.id:
+            for other in running:
+                other.overtaken = other is not work

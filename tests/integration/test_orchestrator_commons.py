@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Applies of several platforms at a time, on switches whose VLANs NETCONF sets for all of them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from odyssey.model.naming import NETCONF
+from odyssey.planning.netconf import device_documents
+from odyssey.state.sqlite import SqliteStore
+from rdmp.rpc import RpcError
+from tests.integration.engine_world import Json, World
+from tests.unit.planning.test_netconf import managed
+from tests.unit.planning.worlds import network, platform
+from tests.waiting import until
+
+BLOG = platform({"app": network(3)}, "blog")
+ON_DB = {"shop/db": {"ports": [{"protocol": "tcp", "port": 5432}]}}
+
+
+@pytest.fixture
+async def world(tmp_path: Path) -> AsyncIterator[World]:
+    store = SqliteStore(tmp_path)
+    await store.open()
+    made = World(store)
+    made.participants.hosts.add(NETCONF)
+    await made.start()
+    await made.call("setInventory", "inventory", {"document": managed()})
+    yield made
+    await store.close()
+
+
+@contextlib.asynccontextmanager
+async def during(world: World, title: str, document: Json) -> AsyncIterator[asyncio.Task[Mapping[str, Any]]]:
+    """An apply that stays in a transaction for as long as the block runs."""
+    ends = world.runner.preparing[title] = asyncio.Event()
+    call = asyncio.create_task(world.call("addPlatform", "slow", {"document": document}))
+    await until(lambda: any(title in one for one in world.engine.doing().values()), title)
+    try:
+        yield call
+    finally:
+        ends.set()
+        await call
+
+
+async def configured(world: World) -> Mapping[str, Any]:
+    """What the switches were told last."""
+    records = sorted((one.value for one in await world.store.list("tx/")), key=lambda one: one["seq"])
+    last = [one["participants"][NETCONF] for one in records if NETCONF in one["participants"]][-1]
+    return {key: one for stage in last["stages"].values() for key, one in stage["changes"].items()}
+
+
+async def test_a_platform_comes_while_another_one_starts_its_nodes(world: World) -> None:
+    async with during(world, "start shop-app-1", platform({"app": network(1)})) as shop:
+        await world.apply(BLOG)
+        assert set(world.hosts()) == {"blog-app-1"}
+    assert shop.result()["state"] == "done" and not world.engine.locks.taken()
+    assert len({one.id for one in world.view.state().networks.values()}) == 2
+
+
+async def test_a_network_that_goes_takes_no_vlan_with_it_that_came_meanwhile(world: World) -> None:
+    await world.apply(platform({"app": network(1), "old": network(2)}), "first")
+    async with during(world, "withdraw shop-old-1", platform({"app": network(1)})) as shop:
+        await world.apply(BLOG)
+    assert shop.result()["state"] == "done" and set(world.view.state().networks) == {"shop/app", "blog/app"}
+    assert await configured(world) == device_documents(world.view.state())
+
+
+async def test_an_undo_takes_none_either(world: World) -> None:
+    world.runner.fate = lambda title: "aborted" if title == "start shop-app-1" else "done"
+    async with during(world, "start shop-app-1", platform({"app": network(1)})) as shop:
+        await world.apply(BLOG)
+    assert shop.result()["error"]["undone"] and set(world.view.state().networks) == {"blog/app"}
+    assert await configured(world) == device_documents(world.view.state())
+
+
+async def test_a_platform_waits_for_the_one_on_which_it_stands(world: World) -> None:
+    blog = platform({"app": network(3, dependsOn=ON_DB)}, "blog")
+    async with during(world, "start shop-db-1", platform({"db": network(1, exportedTo=["blog"])})):
+        with pytest.raises(RpcError, match="held by call slow"):
+            await world.apply(blog)
+    await world.apply(blog)
