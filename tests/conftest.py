@@ -15,6 +15,8 @@ import pytest
 from hypothesis import settings
 
 pytest_plugins = ("tests.databases", "tests.jitter")
+# Test modules import from these before they name them as plugins.
+pytest.register_assert_rewrite("tests.integration.service_world", "tests.unit.controller.participant_rig")
 
 # A shell starts background jobs with SIGINT ignored, and children inherit that: then no test of Ctrl-C works.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
