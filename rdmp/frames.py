@@ -24,6 +24,7 @@ LARGEST_INTEGER = 1 << 53  # from there on floats leave integers out
 HEADER = struct.Struct("!4sII")
 _SHOWN = 100  # characters of a wrong key that an error shows
 _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
+_TEXT = re.compile(rb'"(?:[^"\\]++|\\.)*+"')
 _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
@@ -49,10 +50,12 @@ def encode(message: Mapping[str, Any], max_bytes: int) -> bytes:
         body = dump(message).encode()
     except UnicodeEncodeError as error:
         raise FrameError("bad_message", f"a text holds a lone surrogate: {error}") from error
+    if MAX_CONTAINERS < len(body) <= max_bytes and _brackets(body) > MAX_CONTAINERS:  # the peer would hang up
+        body = _TEXT.sub(_without_brackets, body)
+        if (brackets := _brackets(body)) > MAX_CONTAINERS:
+            raise FrameError("message_too_large", f"{brackets} objects and arrays; the limit is {MAX_CONTAINERS}")
     if len(body) > max_bytes:
         raise FrameError("message_too_large", f"the message has {len(body)} bytes; the limit is {max_bytes}")
-    if len(body) > MAX_CONTAINERS and (brackets := _brackets(body)) > MAX_CONTAINERS:  # the peer would hang up
-        raise FrameError("message_too_large", f"{brackets} objects and arrays; the limit is {MAX_CONTAINERS}")
     return HEADER.pack(MAGIC, len(body), zlib.crc32(body)) + body
 
 
@@ -122,6 +125,11 @@ def parse(body: bytes) -> dict[str, Any]:
 
 def _brackets(body: bytes) -> int:
     return body.count(b"{") + body.count(b"[")
+
+
+def _without_brackets(text: re.Match[bytes]) -> bytes:
+    """The same JSON string, written so that no reader counts a container in it."""
+    return text[0].replace(b"{", rb"\u007b").replace(b"[", rb"\u005b")
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from jsocket import jsocket_base
 
 from rdmp.frames import HEADER, MAGIC, Decoder, FrameError, dump, encode, parse
-from rdmp.limits import MAX_DEPTH
+from rdmp.limits import MAX_CONTAINERS, MAX_DEPTH
 
 LIMIT = 1 << 20
 texts = st.text(st.characters(exclude_categories=["Cs"]))
@@ -123,3 +123,15 @@ def test_what_json_cannot_say_is_not_sent(value: dict[str, Any]) -> None:
     with pytest.raises(FrameError):
         encode(value, LIMIT)
     assert dump({"ä": None}) == '{"ä":null}'
+
+
+def test_brackets_in_texts_count_only_by_their_bytes() -> None:
+    message = {"a[\\": ["[" * MAX_CONTAINERS, {}], '"{': [{"b": "{" * MAX_CONTAINERS}, '\\"[ä\\[\n', []]}
+    assert read(encode(message, 4 * LIMIT), 4 * LIMIT) == [message]
+    with pytest.raises(FrameError, match="bytes; the limit"):
+        encode(message, LIMIT)
+
+
+def test_more_containers_than_a_peer_reads_are_not_sent() -> None:
+    with pytest.raises(FrameError, match="objects and arrays"):
+        encode({"a": [[]] * MAX_CONTAINERS}, LIMIT)
