@@ -22,6 +22,7 @@ from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.orchestrator.scaler import Scaler
 from odyssey.planning.participants import PARTICIPANTS, expected
+from odyssey.planning.watching import left_open
 from odyssey.state.view import StateView
 from rdmp.checkup import room
 from rdmp.hub import Hub
@@ -130,6 +131,7 @@ class Alarms:
             fabric=fabric, cables=await self._cables(fabric, agents), controllers=self._leading(), netconf=netconf,
             transactions=self._bus.unfinished(), held=held, certificates=self._certificates.known(),
             waits=self._decider.waits, blind=self._scaler.blind(), frozen=self._decider.frozen,
+            left_open=left_open(self._view.state()),
         )  # fmt: skip
 
     async def _ask(self, name: str, method: str) -> Told:

@@ -27,9 +27,9 @@ _ORDER = {severity: place for place, severity in enumerate(Severity)}
 class Alarm:
     """One thing that is wrong.
 
-    `subject` is `KIND/NAME`: host, node, network, switch, port, nic, border, site, rack, tx, controller, netconf,
-    names, view, certificate, twin, renewal, disk, store or orchestrator. `remedy` is what to do, `since` in seconds
-    since 1970 (None: not known), `affects` the subjects that are wrong only because of it.
+    `subject` is `KIND/NAME`: host, node, network, platform, switch, port, nic, border, site, rack, tx, controller,
+    netconf, names, view, certificate, twin, renewal, disk, store or orchestrator. `remedy` is what to do, `since` in
+    seconds since 1970 (None: not known), `affects` the subjects that are wrong only because of it.
     """
 
     severity: Severity

@@ -50,7 +50,7 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
     sources: tuple[Source, ...] = (
         _fenced, _twins, fabric_alarms.controllers, place_alarms.places, fabric_alarms.switches, _frozen, _hosts,
         _drains, _networks, _rollouts, journals, fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders,
-        _transactions, fabric_alarms.netconf, _certificates, _disks, machine_alarms.hypervisors,
+        _transactions, fabric_alarms.netconf, _certificates, _disks, machine_alarms.hypervisors, _left_open,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}
@@ -65,7 +65,8 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
 def alarms_of_platform(sight: Sight, platform: str) -> tuple[Alarm, ...]:
     """What is wrong with the nodes of one platform, for somebody who may see no more than that."""
     own = [node for node in sight.nodes if node["platform"] == platform]
-    return worst_first((*_needed_elsewhere(sight, platform), *_network_alarms(sight, own, platform)))
+    found = (*_needed_elsewhere(sight, platform), *_network_alarms(sight, own, platform), *_left_open(sight, platform))
+    return worst_first(found)
 
 
 def _needed_elsewhere(sight: Sight, platform: str) -> Iterator[Alarm]:
@@ -379,6 +380,15 @@ def _rollouts(sight: Sight) -> Iterator[Alarm]:
             text = f"revision {rollout['to']} of {key} was undone{because(why)}"
             remedy = "apply a document that works: odysseyctl platform apply FILE"
             yield Alarm(Severity.MINOR, f"rollout/{key}", text, remedy)
+
+
+def _left_open(sight: Sight, platform: str | None = None) -> Iterator[Alarm]:
+    """Ports that were kept for old nodes, which have stayed or come back."""
+    for name, kept in sorted(sight.left_open.items()):
+        if platform in (None, name):
+            text = f"what the last document of {name} closes is still open: {named(kept)}"
+            remedy = "its nodes are not those of that document; apply one that says what shall run and be open: "
+            yield Alarm(Severity.MINOR, f"platform/{name}", text, f"{remedy}odysseyctl platform apply FILE")
 
 
 def _drains(sight: Sight) -> Iterator[Alarm]:

@@ -82,6 +82,8 @@ class Sight:
     """By network, why it is not as wanted yet although nobody works on it."""
     blind: Mapping[str, str] = field(default_factory=dict)
     """By network, a value that its thresholds lack."""
+    left_open: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """By platform, what its last document takes away and stays until the next one."""
     frozen: str | None = None
     """Why nothing is moved at all."""
     refused: Mapping[str, str] = field(default_factory=dict)

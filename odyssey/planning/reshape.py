@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from copy import deepcopy
 from dataclasses import replace
 from typing import Any
@@ -24,6 +24,7 @@ from odyssey.planning.operations import ADD, NARROW, Draft
 from odyssey.planning.revise import revise
 
 Intents = Mapping[str, Mapping[str, Any]]
+_OPENING = ("dependsOn", "exposedTo", "reaches", "peers")
 
 
 def between(before: Platform | None, wanted: Platform) -> Platform:
@@ -38,13 +39,24 @@ def between(before: Platform | None, wanted: Platform) -> Platform:
     networks = document["networks"]
     old = before.document["networks"]
     for name, network in networks.items():
-        for part in ("dependsOn", "exposedTo", "reaches", "peers"):
+        for part in _OPENING:
             _widen(network, old.get(name, {}), part)
     networks |= {name: deepcopy(network) for name, network in old.items() if name not in networks}
     if cycles({name: _ordered(network) for name, network in networks.items()}):
         for name, network in wanted.document["networks"].items():
             networks[name]["dependsOn"] = deepcopy(network.get("dependsOn", {}))
     return wanted if document == wanted.document else Platform.parse(document)
+
+
+def surplus(standing: Platform, wanted: Platform) -> Iterator[str]:
+    """What `between` has kept beyond `wanted`, in words: networks, and the places where more is open."""
+    for name, network in standing.document["networks"].items():
+        if (new := wanted.document["networks"].get(name)) is None:
+            yield f"network {name}"
+            continue
+        for part in _OPENING:
+            if network.get(part, {}) != new.get(part, {}):
+                yield f"the old {part} of {name}"
 
 
 def _ordered(network: Mapping[str, Any]) -> list[str]:

@@ -14,6 +14,7 @@ from odyssey.model.sight import NO_MACHINE
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.operations import listed
+from odyssey.planning.reshape import surplus
 from odyssey.planning.revise import replaced
 from odyssey.planning.sparing import needed
 from odyssey.planning.steps import WatchStep
@@ -68,6 +69,17 @@ def _rollout(snapshot: Snapshot, key: str, revision: int, why: str | None, depar
         text += f"; {rollout.reason}"
         return Standing(key, text, True, f"the rollout of {key} is paused: {rollout.reason}", waits=True, code="paused")
     return Standing(key, f"{text}; {why}" if why else text, False)
+
+
+def left_open(snapshot: Snapshot) -> dict[str, list[str]]:
+    """By platform, what its last document takes away and nobody is going to close, as after an undo."""
+    found = {}
+    for name, wanted in snapshot.wanted.items():
+        standing = snapshot.platforms.get(name, wanted)
+        failed = any(snapshot.rollout(network.key).state == FAILED for network in standing.networks.values())
+        if (kept := list(surplus(standing, wanted))) and (failed or _departs(snapshot, name)):
+            found[name] = kept
+    return found
 
 
 def _departs(snapshot: Snapshot, platform: str) -> bool:

@@ -26,7 +26,7 @@ from odyssey.planning.goals import (
     plan,
 )
 from odyssey.planning.steps import PlanRefused, WatchStep
-from odyssey.planning.watching import stands
+from odyssey.planning.watching import left_open, stands
 from tests.unit.deciding.cluster import THEN, UNKEPT, Cluster
 from tests.unit.planning.wishes import apply_platform, remove_nodes, scale_network
 from tests.unit.planning.worlds import Json, World, network, opening, platform, running, snapshot
@@ -373,18 +373,22 @@ def test_what_was_undone_does_not_come_again_with_the_closing_of_old_ports(clust
     document = shop(environment={"V": "2"})
     document["networks"]["app"]["dependsOn"]["db"] = opening(5433)
     cluster.world.wish(apply_platform(document))
+    assert not left_open(cluster.world.state), "it is closed after the update"
+    kept = {"shop": ["the old dependsOn of app"]}
     if undone == "by hand":
         cluster.go(3)
         cluster.world.reach(RevisionGoal("shop", "app", 1))
     else:
         cluster.breaks = lambda goal: goal.revision == 2
         cluster.settle()
+        assert left_open(cluster.world.state) == kept
         cluster.world.reach(RestartGoal("shop", "app", 1))
     asked = cluster.world.state.rollout("shop/app").to
     cluster.settle()
     assert cluster.revisions() == {asked}
     (found,) = stands(cluster.world.state, WatchStep({"shop/app": asked}), {})
     assert found.over and found.error is None and "until the next platform apply" in found.text
+    assert left_open(cluster.world.state) == kept
     cluster.world.wish(apply_platform(shop()))
     assert not cluster.world.state.wanted
 

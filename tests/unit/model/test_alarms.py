@@ -122,6 +122,13 @@ def test_a_rollout_that_waits_for_a_person_is_told() -> None:
     assert alarms_of(sight(documents={**documents(), "rollout/shop/app": {**rollout, "state": "running"}})) == ()
 
 
+def test_what_an_undo_has_left_open_is_told_also_to_its_platform_and_to_no_other() -> None:
+    seen = sight(left_open={"shop": ["the old exposedTo of lb", "network old"]})
+    found = one(seen)
+    assert found.text == "what the last document of shop closes is still open: the old exposedTo of lb, network old"
+    assert (alarms_of_platform(seen, "shop"), alarms_of_platform(seen, "blog")) == ((found,), ())
+
+
 def test_a_node_that_ended_a_moment_ago_is_told_though_it_runs_again() -> None:
     def ended(ago: float, **more: Any) -> Sight:
         mishap = {"when": rfc3339(NOW - ago), "reason": "exit code 0", **more}
