@@ -9,6 +9,7 @@ from typing import Any
 
 from odyssey.api.roles import Subject
 from rdmp.ratelimit import RateLimiter
+from rdmp.roles import ROLES
 from rdmp.rpc import RpcError
 
 DECIDED = frozenset({
@@ -22,7 +23,7 @@ BURST_MINUTES = 20
 """A participant may tell at once what it may tell in so many minutes."""
 EVENT_BYTES = 2048
 """So much of a large event counts as one event."""
-_RATED = ("agent", "names", "netconf")
+_RATED = frozenset(name for name, role in ROLES.items() if role.participates) - {"controller"}
 """Not the controller: it speaks for all switches, and the event that wakes a network must not wait."""
 _RATES_KEPT = 10_000
 

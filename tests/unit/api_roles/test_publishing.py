@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from odyssey.api.publishing import BURST_MINUTES, EVENT_BYTES, EventRate, misuse
+from rdmp.roles import ROLES
 from rdmp.rpc import RpcError
 from rdmp.tls import Identity
 
@@ -50,3 +51,12 @@ def test_a_flood_of_events_waits_and_keeps_nobody_else_waiting(size: int, taken:
     rate.charge(flooding, data, 61)
     for _ in range(2 * taken):
         rate.charge(Identity("lab", "controller", "controller"), data, 0)
+
+
+@pytest.mark.parametrize("role", [name for name, role in ROLES.items() if role.participates and name != "controller"])
+def test_every_kind_of_participant_has_a_rate(role: str) -> None:
+    rate, flooding = EventRate(1), Identity("lab", role, role)
+    for _ in range(BURST_MINUTES):
+        rate.charge(flooding, {}, 0)
+    with pytest.raises(RpcError, match="participant_events"):
+        rate.charge(flooding, {}, 0)
