@@ -91,7 +91,6 @@ class ParticipantRunner:
         self._events_dropped = 0
         self._changed = asyncio.Event()
         self._stopping = asyncio.Event()
-        self._main: asyncio.Task[Any] | None = None
         self._certificate = OwnCertificate(tls) if tls is not None else None
 
     async def run(self) -> None:

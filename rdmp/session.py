@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import logging
 import math
 import socket
 from abc import ABC, abstractmethod
@@ -40,7 +39,6 @@ from rdmp.streams import OpenedStream, Stream
 from rdmp.texts import clip, clipped
 
 Json = Mapping[str, Any]
-_log = logging.getLogger(__name__)
 _FAULTS = 16  # faults of one wrong message that are told
 _WRITE_BYTES = 65536  # at most so much is given to the transport at once, so that heartbeats can pass the rest
 _CLOSE_SECONDS = 2.0  # how long a closing connection may take to send what is left

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 import time
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
@@ -13,8 +12,6 @@ from xml.etree import ElementTree
 from controller.netconf.datamodel import DataModel, Target
 from controller.netconf.session import RUNNING, STARTUP, LockedError, NetconfError, Session, SessionLostError
 from controller.netconf.tree import Difference, Node, Path, Tree
-
-_log = logging.getLogger(__name__)
 
 
 class NotAppliedError(NetconfError):

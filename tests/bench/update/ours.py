@@ -38,7 +38,6 @@ class Odyssey:
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
         self._world = World(lab, document())
-        self._seconds = 0.0
 
     async def measure(self) -> list[Result]:
         """An update, then a host without power."""
