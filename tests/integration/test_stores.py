@@ -30,6 +30,7 @@ from odyssey.state.store import (
 from rdmp.events import EventBus, NewEvent
 from rdmp.limits import Limits
 from tests.integration.stores import Stores
+from tests.waiting import PATIENCE
 
 
 @pytest.fixture(params=["sqlite", "postgresql", "mongodb"])
@@ -189,7 +190,7 @@ async def test_a_commit_is_written_though_its_caller_is_cancelled(store: Store) 
 
 async def test_any_json_comes_back_after_a_restart(stores: Stores, store: Store) -> None:
     value = {"$set.a": "\0 ü 🐋 ' %s \\", "large": "x" * 20_000_000, "number": 2**70, "audit": [None, 0.1]}
-    await store.commit(Set("audit", value))
+    await asyncio.wait_for(store.commit(Set("audit", value)), PATIENCE)  # an AwayError is tried again without end
     await store.close()
     found = await (await stores.opened()).get("audit")
     assert found is not None

@@ -109,6 +109,6 @@ def test_the_documentation_explains_every_setting_and_names_its_default(kind: ty
             without = [one.name for one in fields(default) if getattr(default, one.name) is None]
             default = replace(default, **{name: getattr(getattr(shown, item.name), name) for name in without})  # type: ignore[type-var]
         else:
-            assert item.name in document if item.name == "roles" else item.name in document[table]
+            assert item.name in (document if item.name == "roles" else document[table])
         if default and f"{item.name} =" not in REQUIRED[kind]:
             assert getattr(shown, item.name) == default
