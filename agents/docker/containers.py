@@ -380,8 +380,13 @@ def _nfs(volume: Volume, nfs: Mapping[str, str]) -> dict[str, Any]:
     }  # fmt: skip
 
 
+def tmpfs_mode(said: Mapping[str, Any]) -> int:
+    """Return the permission bits of one `tmpfs` of the schema `container`."""
+    return int(said.get("mode", "1777"), 8)
+
+
 def _tmpfs(path: str, said: Mapping[str, Any]) -> dict[str, Any]:
-    options = {"Mode": int(said.get("mode", "1777"), 8)}
+    options = {"Mode": tmpfs_mode(said)}
     if "sizeMiB" in said:
         options["SizeBytes"] = said["sizeMiB"] * _MIB
     return {"Type": "tmpfs", "Target": path, "TmpfsOptions": options}

@@ -29,6 +29,7 @@ from agents.docker.engine import DockerEngine, DockerError
 from agents.docker.idle import idling
 from agents.docker.image import busybox
 from agents.docker.sandboxes import Sandboxes
+from agents.docker.tmpfs import set_modes
 from agents.docker.volumes import Volumes, declared_volumes, is_nameless
 from agents.driver import NodeError, Stopped
 from agents.exits import KILLED
@@ -104,7 +105,7 @@ class NodeContainers:
         workload, _ = await together(
             self._create_workload(spec, tx, sandbox, paths), self._start_sandbox(spec, sandbox, nics)
         )
-        await self._start_workload(workload)
+        await self._start_workload(workload, spec.container)
         return workload, sandbox
 
     async def _start_sandbox(self, spec: NodeSpec, identity: str, nics: Mapping[str, HostNic]) -> None:
@@ -190,7 +191,7 @@ class NodeContainers:
             actions.append(f"made the {WORKLOAD}")
         else:
             actions.append(f"started the {WORKLOAD}, which was {found.status} ({found.exit_code})")
-        await self._start_workload(spec.node)
+        await self._start_workload(spec.node, spec.container)
         found = await self.find(spec.node)
         if found is None:
             raise NodeError(f"container {spec.node} has gone while it was being started")
@@ -352,13 +353,15 @@ class NodeContainers:
                 raise await self._in_use(spec.node) from error
             raise
 
-    async def _start_workload(self, identity: str) -> None:
+    async def _start_workload(self, identity: str, said: Mapping[str, Any]) -> None:
+        missing = await set_modes(self._engine, identity, said.get("tmpfs", {}))
         try:
             await self._engine.start(identity)
         except DockerError as error:
             if _NO_INIT in str(error):
                 raise NodeError(f"{error}; the engine's init process is missing: install Debian's tini") from error
             raise
+        await set_modes(self._engine, identity, missing)  # the start has made their folders
 
     async def _in_use(self, name: str) -> NodeError:
         """Explain who has a container name that a new node needs."""

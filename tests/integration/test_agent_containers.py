@@ -16,6 +16,7 @@ from agents.docker.containers import Paths, Policy, workload_config
 from agents.spec import NodeSpec
 from rdmp.participant import Refused
 from tests.integration.agent_support import WEB, Agent, DockerHost, docker_host, node_spec, operation
+from tests.waiting import PATIENCE
 
 pytest_plugins = ["tests.integration.agent_fixtures"]
 
@@ -170,3 +171,13 @@ async def test_a_task_votes_by_its_exit_code_and_leaves_nothing(agent: Agent) ->
         await agent.participant.prepare(slow)
     await agent.participant.abort(slow)
     assert not await agent.driver.nodes()
+
+
+async def test_a_tmpfs_has_its_mode_over_a_folder_of_the_image_and_after_a_restart(agent: Agent) -> None:
+    tmpfs = {"/new/folder": {}, "/etc": {"mode": "0775"}}
+    await agent.add("t1", node_spec(container={"tmpfs": tmpfs, "readOnly": True}))
+    engine, modes = agent.driver._engine, ["stat", "-c", "%a", *tmpfs]
+    first = await engine.execute("shop-app-1", modes, PATIENCE)
+    await engine.run("restart it", lambda client: client.restart("shop-app-1", timeout=0))
+    second = await engine.execute("shop-app-1", modes, PATIENCE)
+    assert first.output == second.output == "1777\n775\n"

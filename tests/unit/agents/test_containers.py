@@ -212,7 +212,7 @@ async def test_an_engine_without_its_init_process_is_named() -> None:
     unused: Any = None
     nodes = NodeContainers(engine, OWNER, unused, unused, unused, unused, unused, Policy(), 1.0, unused)
     with pytest.raises(NodeError, match="init process is missing: install Debian's tini"):
-        await nodes._start_workload("a-b-1")
+        await nodes._start_workload("a-b-1", {})
 
 
 class Commands:

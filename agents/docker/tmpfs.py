@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Keeps the mode of a tmpfs.
+
+The runc of Debian 12 gives a tmpfs the mode of the folder below it, whatever was asked for. Where there is no folder it
+makes one of 0755, which counts from the second start on (docker/for-linux 138). So that folder gets the mode.
+"""
+
+from __future__ import annotations
+
+import logging
+import tarfile
+from collections.abc import Mapping
+from pathlib import PurePosixPath
+from typing import Any
+
+from agents.docker.containers import Container, tmpfs_mode
+from agents.docker.engine import DockerEngine, DockerError
+
+_log = logging.getLogger(__name__)
+
+
+async def set_modes(engine: DockerEngine, container: str, tmpfs: Mapping[str, Any]) -> dict[str, Any]:
+    """Return those of `tmpfs` that have no folder yet. One in a volume is data, and stays. Raises DockerError."""
+    if not tmpfs or (document := await engine.inspect(container)) is None:
+        return {}
+    found, missing = Container.parse(document), {}
+    for path, said in tmpfs.items():
+        if any(PurePosixPath(path).is_relative_to(volume) for volume in found.volumes):
+            continue
+        try:
+            await _set_mode(engine, found, path, tmpfs_mode(said))
+        except DockerError as error:
+            if error.unreachable:
+                raise
+            if error.missing:
+                missing[path] = said
+            else:  # no reason to keep the node down: another runc does not need it
+                _log.warning("%s", error)
+    return missing
+
+
+async def _set_mode(engine: DockerEngine, container: Container, path: str, mode: int) -> None:
+    # Unpacked at the path itself, which the engine allows in a read-only container too. It would skip the name ".".
+    folder = tarfile.TarInfo("/")
+    folder.type, folder.mode = tarfile.DIRTYPE, mode
+    archive = folder.tobuf().ljust(tarfile.RECORDSIZE, b"\0")
+    what = f"set the mode of {path} in container {container.name}"
+    await engine.run(what, lambda client: client.put_archive(container.id, path, archive))
