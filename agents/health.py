@@ -14,7 +14,8 @@ from agents.spec import Health
 FIRST_PAUSE = 0.01  # seconds; the pause grows from here to the interval, so that a quick node is found quickly
 PAUSE_GROWTH = 1.2
 LOOK_INTERVAL = 0.15  # seconds between two looks at whether the process still runs
-ANSWER_LIMIT = 4096  # bytes of an HTTP answer that are read
+ANSWER_LIMIT = 16384  # bytes of an HTTP answer that are read, with the interim ones before it
+INTERIM = (100, *range(102, 200))  # statuses after which the answer itself comes (RFC 9110, 15.2)
 SHOWN_LIMIT = 200  # characters of an answer that a message shows
 
 RunCommand = Callable[[tuple[str, ...], float], Awaitable[tuple[int | None, str]]]  # exit code (None: timeout), output
@@ -66,12 +67,14 @@ async def _http(connection: socket.socket, target: str, health: Health) -> Probe
     headers = {"Host": health.host or target, "User-Agent": "odyssey-agent", "Connection": "close", **health.headers}
     lines = [f"GET {health.path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
     await loop.sock_sendall(connection, "".join(f"{line}\r\n" for line in (*lines, "")).encode("ascii"))
-    answer = b""
-    while len(answer) < ANSWER_LIMIT:
-        part = await loop.sock_recv(connection, ANSWER_LIMIT - len(answer))
+    answer, left = b"", ANSWER_LIMIT
+    while left:
+        part = await loop.sock_recv(connection, left)
         if not part:
             break
-        answer += part
+        answer, left = answer + part, left - len(part)
+        while (status := _status(answer)) in INTERIM and status not in health.statuses and b"\r\n\r\n" in answer:
+            answer = answer.partition(b"\r\n\r\n")[2]
         if _status(answer) in health.statuses:
             break
     healthy = _status(answer) in health.statuses
