@@ -108,6 +108,14 @@ def of_view(view: str, rows: Sequence[Row]) -> Iterator[Finding]:
         yield Finding("ok", "foreign", f"the view {view} has records of others, which stay: {named(foreign)}")
 
 
+def of_aliases(zones: Zones, rows: Sequence[Row]) -> Iterator[Finding]:
+    """A CNAME that leads out of the zones is answered without an address, and the C library asks no further."""
+    aliases = [(row.name, row.found[0]) for row in rows if (row.view, row.type) == (INSIDE, "CNAME") and row.found]
+    if leaving := [name for name, target in aliases if zones.around(target.lower()) is None]:
+        text = f"nodes that ask this server get no address for a CNAME that leads out of its zones: {named(leaving)}"
+        yield Finding("warning", "aliases", text, "let them ask for the target itself, or make it an A record")
+
+
 def askers_of(state: Snapshot) -> dict[str, Asker]:
     """A client behind each border, and one in each network, by name."""
     assert state.inventory is not None
