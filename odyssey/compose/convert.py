@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from itertools import permutations
 from typing import Any
 
 import schemas
@@ -20,7 +21,7 @@ from odyssey.compose.keys import convert
 from odyssey.compose.mounts import of_image
 from odyssey.compose.project import Project
 from odyssey.compose.report import Kind, Note, Report
-from odyssey.compose.talks import PORTS_LIMIT, Talks, decide, stores
+from odyssey.compose.talks import PORTS_LIMIT, Talks, decide, stores, through_host
 
 _ORDER = ("image", *schemas.document("platform")["$defs"]["network"]["properties"])
 """The fields of a network as the schema has them, but what runs there comes first."""
@@ -158,13 +159,19 @@ def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
     if asking := _saying(drafts, re.compile(rf"(?m)^[^#\n]*(?<![\w.-])tasks\.([\w-]+_)?({names})(?![\w-]|\.\w)")):
         text = f"Swarm's tasks.NAME never resolves here, and stands in {asking}: write the name of the network; "
         yield text + "docs/names.md tells how to find each of its nodes"
+    for client, server in permutations(drafts.values(), 2):
+        for where, said, port in dict.fromkeys(through_host(client, server)):
+            yield f"{said} leads to no other node: in {client.network} ({where}) write {server.network}:{port}"
     volumes = {draft.network: draft.document.get("volumes", {}).values() for draft in drafts.values()}
     own = [network for network, its in volumes.items() if any("nfs" not in one for one in its)]
     if own:
         text = f"The data that you have does not come along, and volumes begin empty ({', '.join(own)}): after the "
         yield text + "first apply bring it by odysseyctl exec -i or odysseyctl cp, as docs/compose.md shows"
     local = [draft.network for draft in drafts.values() if draft.service.get("ports")]
-    if local and not any("exposedTo" in draft.document for draft in drafts.values()):
+    closed = [draft for draft in drafts.values() if "exposedTo" not in draft.document]
+    if bare := ", ".join(draft.network for draft in closed if draft.service.get("network_mode") == "host"):
+        yield f'No client can connect to {bare}, since network_mode: host tells no port: say ports, or "exposedTo"'
+    elif local and len(closed) == len(drafts):
         yield f'No client can connect, since all ports ({", ".join(local)}) are of 127.0.0.1: "exposedTo" opens one'
 
 

@@ -148,6 +148,17 @@ def _named(draft: Draft, drafts: Mapping[str, Draft]) -> Iterator[Mention]:
         names = [*names_of(other), *(alias for alias, target in aliases.items() if target == name)]
         for where, port in mentions(draft, names):
             yield Mention(name, port, where)
+        yield from (Mention(name, port, where) for where, _, port in through_host(draft, other))
+
+
+def through_host(draft: Draft, other: Draft) -> Iterator[tuple[str, str, int]]:
+    """Where a service names a port that another one publishes on their machine, in which words, and the port behind."""
+    local = ("localhost", "127.0.0.1") if draft.service.get("network_mode") == "host" else ()
+    published = {one.get("published"): one["target"] for one in other.service.get("ports", ())}
+    for host in ("host.docker.internal", *local) if published else ():
+        for where, port in mentions(draft, [host]):
+            if str(port) in published:
+                yield where, f"{host}:{port}", published[str(port)]
 
 
 def mentions(draft: Draft, names: Sequence[str], only: str | None = None) -> Iterator[tuple[str, int | None]]:

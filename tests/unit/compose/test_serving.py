@@ -149,3 +149,18 @@ def test_postgresql_gets_the_volume_of_its_release(tag: str, below: str) -> None
     assert networks(f"services: {{a: {{image: 'postgres:{tag}'}}}}")["a"]["volumes"] == {
         f"/var/lib/postgresql{below}": {}
     }
+
+
+@pytest.mark.parametrize(
+    ("mode", "host", "meant"),
+    [("host", "localhost", True), ("bridge", "host.docker.internal", True), ("bridge", "localhost", False)],
+)
+def test_a_published_port_of_the_machine_means_its_service(mode: str, host: str, meant: bool) -> None:
+    text = f"""services:
+      proxy: {{image: a, network_mode: {mode}, volumes: ['./conf:/conf']}}
+      app: {{image: b, networks: [back], ports: ['127.0.0.1:8080:80']}}\nnetworks: {{back: {{}}}}"""
+    found = made(text, conf=f"reverse_proxy {host}:8080")
+    steps = "\n".join(found.report.steps)
+    assert ("dependsOn" in found.document["networks"]["proxy"]) is meant
+    assert ("in proxy (the file conf) write app:80" in steps) is meant
+    assert ("No client can connect to proxy" in steps) is (mode == "host")
