@@ -13,7 +13,10 @@ from odyssey.compose import mounts, shapes
 from odyssey.compose.deploy import LABELS, Rule, cannot, deploy, memory, needless, processors, scale
 from odyssey.compose.draft import BORDER, Draft, Json
 from odyssey.compose.health import health
+from odyssey.model.inventory import HARMLESS
 
+USUAL = ("CHOWN", "DAC_OVERRIDE", "FOWNER", "KILL", "NET_BIND_SERVICE", "SETGID", "SETUID")
+"""The capabilities that agents give every node by default."""
 _SIGNALS = {"1": "HUP", "2": "INT", "3": "QUIT", "9": "KILL", "10": "USR1", "12": "USR2", "15": "TERM"}
 _SYSCTL = re.compile(r"(net\.(?!ipv[46]\.(conf|neigh|route)\.)|fs\.mqueue\.|kernel\.(msg|sem|shm)).*")
 _LIMITS = frozenset({
@@ -85,9 +88,14 @@ def _capabilities(draft: Draft, value: list[str], key: str) -> None:
     names = sorted({name.upper().removeprefix("CAP_") for name in value} - {"ALL"})
     if len(names) < len(set(value)):
         draft.impossible(key, "ALL; name those that the program needs")
-    if names:
-        draft.document["capabilities"] = names
-        draft.changed(key, _ALLOW.format("capabilities", _json(names)))
+    if usual := [name for name in names if name in USUAL]:
+        draft.changed(key, f"{', '.join(usual)}: needless, since every node has that unless agent.toml says otherwise")
+    if more := [name for name in names if name not in USUAL]:
+        draft.document["capabilities"] = more
+        if asked := [name for name in more if name not in HARMLESS]:
+            draft.changed(key, _ALLOW.format("capabilities", _json(asked)))
+        else:
+            draft.taken(key)
 
 
 def _sysctls(draft: Draft, value: Json, key: str) -> None:
@@ -219,7 +227,7 @@ KEYS: Mapping[str, Rule] = {
     "blkio_config": _TUNING,
     "build": _build,
     "cap_add": _capabilities,
-    "cap_drop": cannot("nodes have the usual capabilities of Docker; user takes them all from the program"),
+    "cap_drop": cannot(f"nodes have {', '.join(USUAL)}; user takes them all from the program"),
     "cgroup": _HOST,
     "cgroup_parent": _HOST,
     "command": _command,

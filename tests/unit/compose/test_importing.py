@@ -352,7 +352,7 @@ def test_a_project_of_which_nothing_goes_on_running_is_refused() -> None:
     [
         ("command: a 'b c'", {"command": ["a", "b c"]}),
         ("entrypoint: []", {"entrypoint": []}),
-        ("cap_add: [CAP_CHOWN, net_admin]", {"capabilities": ["CHOWN", "NET_ADMIN"]}),
+        ("cap_add: [CAP_CHOWN, net_admin]", {"capabilities": ["NET_ADMIN"]}),
         ("sysctls: {net.core.somaxconn: 1, net.ipv4.conf.all.x: 1}", {"sysctls": {"net.core.somaxconn": "1"}}),
         ("devices: [/dev/fuse, '/dev/a:/dev/b']", {"devices": ["/dev/fuse"]}),
         ("mem_limit: 1g", {"resources": {"memoryMiB": 1024}}),

@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from agents.docker.containers import DEFAULT_CAPABILITIES
 from odyssey.compose import Kind, Options, declared, exposed
+from odyssey.compose.keys import USUAL
 from tests.unit.compose.support import made, networks
 
 
@@ -164,3 +166,10 @@ def test_a_published_port_of_the_machine_means_its_service(mode: str, host: str,
     assert ("dependsOn" in found.document["networks"]["proxy"]) is meant
     assert ("in proxy (the file conf) write app:80" in steps) is meant
     assert ("No client can connect to proxy" in steps) is (mode == "host")
+
+
+def test_nobody_has_to_allow_what_every_node_has() -> None:
+    text = "services: {a: {image: a, cap_drop: [ALL], cap_add: [CHOWN, SETUID, SYS_CHROOT]}}"
+    assert networks(text)["a"]["capabilities"] == ["SYS_CHROOT"]
+    assert "allow" not in told(text, Kind.CHANGED)
+    assert USUAL == DEFAULT_CAPABILITIES
