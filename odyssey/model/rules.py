@@ -225,13 +225,14 @@ def _apart_faults(platform: Platform, snapshot: Snapshot) -> Iterator[Fault]:
 
 def _frozen_faults(old: Network, new: Network, nodes: int) -> Iterator[Fault]:
     run = "node runs" if nodes == 1 else "nodes run"
+    empty = f'"scale": {{"min": 0, "max": {old.scale.max}, "count": 0}}'
     for field, read in _FROZEN.items():
         if read(old) != read(new):
             yield fault(
                 network_path(new.name, field),
                 read(new),
                 f"{read(old)}, with which {nodes} {run}: it is the same for all nodes; "
-                'first scale the network to 0: apply it with "scale": {"min": 0, "count": 0} and without this change',
+                f"first scale the network to 0: apply it with {empty} and without this change",
             )
 
 
@@ -249,8 +250,8 @@ def _own_volumes(network: Network) -> str:
 
 _FROZEN: Mapping[str, Callable[[Network], Any]] = {
     "subnet": lambda network: str(network.subnet),
-    "subnet6": lambda network: str(network.subnet6) if network.subnet6 is not None else None,
-    "service": lambda network: network.service.addresses() if network.service is not None else None,
+    "subnet6": lambda network: str(network.subnet6) if network.subnet6 is not None else "none",
+    "service": lambda network: ", ".join(network.service.addresses().values()) if network.service else "none",
     "vlan": lambda network: network.vlan,
     "volumes": _volumes,
     "control": lambda network: "a cluster (control and peers)" if network.clustered else "no cluster",

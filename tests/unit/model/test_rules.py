@@ -257,7 +257,7 @@ def test_what_is_the_same_for_all_nodes_cannot_change_while_some_run(field: str,
     found = change_faults(Platform.parse(document), _running(1))
     assert [fault.path for fault in found] == [f"$.networks.db.{field}"]
     assert "it is the same for all nodes" in found[0].message
-    assert '"scale": {"min": 0, "count": 0} and without this change' in found[0].message
+    assert '"scale": {"min": 0, "max": 1, "count": 0} and without this change' in found[0].message
 
 
 @pytest.mark.parametrize(("field", "value"), FROZEN, ids=[field for field, _ in FROZEN])
