@@ -244,6 +244,7 @@ def _network_change(old: tuple[Network, int], new: tuple[Network, int]) -> str:
         for name, read in _FIELDS.items()
         if read(old[0]) != read(new[0])
     ]
+    parts += _values("environment", old[0].environment, new[0].environment)
     parts += [f"{name} changed" for name in CONTAINER if old[0].container.get(name) != new[0].container.get(name)]
     if old[1] != new[1]:
         parts.insert(0, f"nodes {old[1]} -> {new[1]}")
@@ -269,6 +270,8 @@ def _rollouts(before: Snapshot, after: Snapshot) -> Iterator[Change]:
         text = f"revision {old} -> {new}, {plural(count, 'node')} to replace"
         if was.recipe == becomes.recipe:
             text += f": {_why_anew(was, becomes)}"
+        if count and becomes.stateful and len(before.admitted(key)) == 1:
+            text += "; it has volumes and stops first, so none serves meanwhile"
         yield Change("~", "rollout", key, text)
 
 
@@ -310,7 +313,6 @@ _FIELDS: Mapping[str, Callable[[Network], Any]] = {
         path: f"{one.name} read-only" if one.read_only else one.name for path, one in network.shares.items()
     },
     "secrets": lambda network: sorted(network.secrets),
-    "environment": lambda network: dict(network.environment),
     "command": lambda network: network.command,
 }
 

@@ -273,3 +273,13 @@ def test_a_plan_tells_that_another_path_is_another_volume() -> None:
     world.wish(apply_platform(platform({"db": network(3, count=1, volumes={"/data": {}, "/log": {}})})))
     made = world.wish(apply_platform(platform({"db": network(3, count=1, volumes={"/srv": {}, "/log": {}})})))
     assert list(told(made).values()) == ["+ new and empty on h1"]
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_plan_tells_the_one_variable_that_changes_and_the_gap_of_an_only_node(count: int) -> None:
+    world = World()
+    world.wish(apply_platform(database(count, environment={"SKIN": "a", "PASSWORD": "x"})))
+    made = world.wish(apply_platform(database(count, environment={"SKIN": "b", "PASSWORD": "x"})))
+    details = {change.kind: change.detail for change in made.changes}
+    assert details["network"] == "environment.SKIN a -> b"
+    assert ("none serves meanwhile" in details["rollout"]) is (count == 1)
