@@ -194,11 +194,13 @@ def volume_changes(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     for name, host in sorted((dict(_updated(before, after)) | shared).items()):
         found = (host, name) in known
         yield Change("~" if found else "+", "volume", name, f"{'found' if found else 'new and empty'} on {host}")
-    leaving = _hosts(before) - _hosts(after)
+    leaving, homes = _hosts(before) - _hosts(after), after.homes()
     for (host, name), volume in sorted(known.items()):
         if present_name(after, volume.node, host) != host:
             continue  # it stays where it is, and only its host is called otherwise
-        if (host, name) not in left and volume.node not in starting:
+        # On a host that does not tell, names come from the document, and change with it.
+        stays = before.volumes_of(host) is None and volume.node in homes.get(volume.network or "", {})
+        if (host, name) not in left and volume.node not in starting and not stays:
             yield Change("-", "volume", f"{host}/{name}", f"of {volume.node}, with all data")
         elif host in leaving and not is_old(before, host, volume):
             detail = f"out of reach: {host} leaves; {volume.node} does not start without it, but with --new-volume"
