@@ -4,16 +4,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from odyssey.api.method import Answer, Asked, answers
+from odyssey.model.holdings import Holdings
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.images import LIST_SECONDS
 from odyssey.orchestrator.images import Images as Store
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.planning.goals import ImageNamesGoal
-from odyssey.planning.images import users
+from odyssey.planning.images import meaning, users
 from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
 
@@ -31,7 +33,8 @@ class Images:
     async def list(self, _: Asked) -> Answer:
         """Every image that a connected host has, and how full the disks of their engines are.
 
-        `usedBy` are the networks some revision of which names the image.
+        `usedBy` are the networks some revision of which names the image. `overruled` has those of its `references` that
+        mean another image, each with the id of that one.
         """
         told = await self._told()
         needed = users(self._view.state())
@@ -46,7 +49,14 @@ class Images:
                 one["references"] = sorted({*one["references"], *facts["references"]})
                 one["containers"] += [f"{host}/{name}" for name in facts["users"]]
                 one["used"] = max(filter(None, (one["used"], facts["used"])), default=None)
+        held = {
+            host: Holdings({name: image for image, facts in answer["images"].items() for name in facts["references"]})
+            for host, answer in told.items()
+        }
+        state = replace(self._view.state(), holdings=held, present=frozenset(told))
         for one in found.values():
+            meant = {name: meaning(name, state) for name in one["references"]}
+            one["overruled"] = {name: image for name, image in meant.items() if image not in (None, one["image"])}
             named = (needed.get(name, frozenset()) for name in (one["image"], *one["references"]))
             one["usedBy"] = sorted(frozenset().union(*named))
         images = sorted(found.values(), key=lambda one: (not one["references"], one["references"], one["image"]))

@@ -107,8 +107,7 @@ def pull(app: App, /, tag: str, hosts: tuple[str, ...]) -> None:
     From now on TAG means this image, whatever a host has under it. Networks keep theirs until `platform apply`.
     """
     answer = app.answer("image.pull", {"reference": tag, "hosts": list(hosts) or None}, LOAD_SECONDS)
-    short = answer["image"].removeprefix("sha256:")[:_SHORT]
-    app.out.line(f"{tag} means {short} now, as pulled by {', '.join(answer['hosts'])}")
+    app.out.line(f"{tag} means {_short(answer['image'])} now, as pulled by {', '.join(answer['hosts'])}")
     app.out.note("odysseyctl platform apply updates the networks that run another image under this name")
 
 
@@ -167,11 +166,16 @@ def _find(known: Sequence[Mapping[str, Any]], name: str) -> Iterator[str]:
     yield from sorted(found)
 
 
+def _short(identity: str) -> str:
+    return identity.removeprefix("sha256:")[:_SHORT]
+
+
 def _row(one: Mapping[str, Any]) -> dict[str, Any]:
-    used = one.get("used")
+    used, other = one.get("used"), one.get("overruled", {})
     return {
         **one,
-        "id": one["image"].removeprefix("sha256:")[:_SHORT],
+        "references": [f"{tag} (means {_short(other[tag])})" if tag in other else tag for tag in one["references"]],
+        "id": _short(one["image"]),
         "size": size(one["size"]),
         "used": "in use" if one.get("containers") else f"{since(used)} ago" if used else None,
     }

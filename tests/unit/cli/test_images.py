@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import gzip
 import hashlib
@@ -11,14 +12,18 @@ import json
 import lzma
 import tarfile
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from odyssey.api.images import Images
 from odyssey.cli.commands import image
 from tests.unit.cli.conftest import Ctl
 from tests.unit.cli.fake import Call, FakeDaemon, Hangup, RpcFault
+from tests.unit.planning.worlds import World
 
 ONE, TWO = "sha256:" + "1" * 64, "sha256:1f" + "2" * 62
 
@@ -144,3 +149,15 @@ def test_an_image_is_removed_by_its_name_or_the_beginning_of_its_id(ctl: Ctl, da
 
 def test_nothing_to_prune_is_told(ctl: Ctl) -> None:
     assert "nothing was removed" in ctl("image", "prune").stderr
+
+
+@pytest.mark.parametrize(("loaded", "meant", "other"), [({}, TWO, ONE), ({"a:1": ONE}, ONE, TWO)])
+def test_the_list_tells_which_of_two_images_a_tag_means(
+    ctl: Ctl, daemon: FakeDaemon, loaded: dict[str, str], meant: str, other: str
+) -> None:
+    told = [{"images": {one: listed(one, "a:1", users=[])}, "disk": {}} for one in (ONE, TWO, TWO)]
+    questions = Mock(agents=lambda: ["h1", "h2", "h3"], try_ask=AsyncMock(side_effect=told))
+    view = Mock(state=lambda: replace(World().state, images=loaded))
+    daemon.answers["image.list"] = asyncio.run(Images(view, questions, Mock(), Mock()).list(Mock()))
+    (marked,) = (line for line in ctl("image", "ls").stdout.splitlines() if "means" in line)
+    assert marked.startswith(f"a:1 (means {meant[7:19]})  {other[7:19]}")
