@@ -16,7 +16,7 @@ import click
 
 from odyssey.cli.app import App, Command
 from odyssey.cli.completion import known_names
-from odyssey.cli.exits import Exit, end
+from odyssey.cli.exits import Exit, Failure, end
 from odyssey.cli.interrupt import Undisturbed
 from odyssey.cli.names import find_network
 from odyssey.cli.parameters import moment
@@ -134,7 +134,10 @@ class _Reader:
 
         from odyssey.cli.loglines import merged
 
-        fresh = [self._log(client, name) for name in sorted(await names() - self._logs.keys())]
+        nodes = await names()
+        fresh = [self._log(client, name) for name in sorted(nodes - self._logs.keys())]
+        if not nodes:
+            await self._tell_empty(client, platform, network, follow=follow)
         await self._print(merged([self._whole(log, log.past(self._choice)) for log in fresh]))
         tasks: dict[str, asyncio.Task[None]] = {}
         try:
@@ -149,6 +152,18 @@ class _Reader:
         finally:
             for task in tasks.values():
                 task.cancel()
+
+    async def _tell_empty(self, client: Client, platform: str, network: str, *, follow: bool) -> None:
+        """Tell why nothing is printed. Raises Failure for a network that neither exists nor is waited for."""
+        way = f"a node that has gone is read by its name: odysseyctl logs {platform}-{network}-NUMBER"
+        text = f"{platform}/{network} has no node; {way}"
+        with contextlib.suppress(RpcError):  # a role for one network may not list them
+            known = (await client.call("network.list", {"platform": platform}))["networks"]
+            if all(one["network"] != network for one in known):
+                text = f"there is no network {platform}/{network} (odysseyctl network ls); {way}"
+                if not follow:
+                    raise Failure(text, Exit.REFUSED)
+        self._app.out.note(text)
 
     def _log(self, client: Client, name: str) -> NodeLog:
         """The log of a node, read so far as before the connection was lost."""

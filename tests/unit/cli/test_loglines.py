@@ -9,6 +9,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from odyssey.cli.loglines import Choice, NodeLog
+from tests.unit.cli.conftest import Ctl
+from tests.unit.cli.fake import FakeDaemon
 
 
 @pytest.mark.parametrize(
@@ -24,3 +26,10 @@ async def test_each_line_comes_once(sent: list[str], printed: list[str]) -> None
     stream = Mock(read=AsyncMock(side_effect=[*frames, b""]), result=AsyncMock(return_value={}))
     log = NodeLog(Mock(stream=lambda *_: nullcontext(stream)), "shop-app-1")
     assert [line.text async for line in log.coming(Choice())] == printed
+
+
+@pytest.mark.parametrize(("name", "code", "why"), [("app", 0, "app has no node"), ("old", 3, "no network shop/old")])
+def test_a_network_without_lines_says_why(ctl: Ctl, daemon: FakeDaemon, name: str, code: int, why: str) -> None:
+    daemon.answers |= {"node.list": {"nodes": []}, "network.list": {"networks": [{"network": "app"}]}}
+    result = ctl("logs", f"shop/{name}")
+    assert result.exit_code == code and why in result.stderr and f"logs shop-{name}-NUMBER" in result.stderr
