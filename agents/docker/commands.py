@@ -62,7 +62,8 @@ class Commands:
         )  # fmt: skip
         identity = str(made["Id"])
         request = Request(what, "POST", f"/exec/{identity}/start", body={"Detach": False, "Tty": wish.terminal})
-        return _Command(self._engine, identity, await exchange(self._engine, request), self._folder, self._grace)
+        line = await exchange(self._engine, request)
+        return _Command(self._engine, container, identity, line, self._folder, self._grace)
 
     async def end_left(self) -> None:
         """End what runs for callers of an earlier agent."""
@@ -92,8 +93,11 @@ async def hang_up(process: Process, grace: float) -> None:
 class _Command(Attached):
     """A command that the engine runs beside a container's own (`docker exec`)."""
 
-    def __init__(self, engine: DockerEngine, identity: str, line: Exchange, folder: Path, grace: float) -> None:
+    def __init__(
+        self, engine: DockerEngine, container: str, identity: str, line: Exchange, folder: Path, grace: float
+    ) -> None:
         self._engine = engine
+        self._container = container
         self._identity = identity
         self._line = line
         self._note = folder / f"{identity}.json"
@@ -146,7 +150,10 @@ class _Command(Attached):
             except DockerError as error:
                 if not error.missing:
                     raise
-                return {"code": KILLED, "why": "its container has gone"}
+                if await self._ended_below(self._container):
+                    return {"code": KILLED, "why": "its container has gone"}
+                text = "Docker has lost the command, as it does when it restarts: nobody knows how far that came"
+                raise DockerError(f"{text}. The node runs on") from error
             if not state["Running"]:
                 break
             await asyncio.sleep(pause)
