@@ -55,6 +55,8 @@ def _told(error: jsonschema_rs.ValidationError, tree: Tree) -> Iterator[tuple[Pl
     if error.kind.name == "additionalProperties":
         for key in error.kind.value:
             near = similar(key, keys("service")) if len(path) == 2 and path[0] == "services" else ""
+            if not path and "services" not in tree.value:
+                near = '; services stand below "services:", which the first format of Compose did not have'
             yield tree.place((*path, key)), f"{name} has no key {key!r}{near}"
         return
     yield tree.place(path), f"{name}: {error.message}"

@@ -115,6 +115,7 @@ def test_yaml_is_that_of_compose() -> None:
         ("services:\n  web: {image: a}\n  - b", "3: is no YAML"),
         ("services:\n  web:\n    image: a\n    ports:\n      - a:b", r"4: services\.web\.ports: 'a:b' is no port"),
         ("services:\n  web:\n    image: ${X:?say it}", "3: the variable X has to be set: say it"),
+        ("web: {image: a}", '1: .* services stand below "services:"'),
         ("services:\n  web: {}", r"2: services\.web has neither image nor build"),
         ("services:\n  web:\n    image: a\n    depends_on: [db]", r"4: services\.web needs db, which does not exist"),
         ("services:\n  web:\n    image: a\n    volumes: [d:/d]", r"4: services\.web\.volumes names d"),
