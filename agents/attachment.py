@@ -71,6 +71,18 @@ IPV6_SWITCH = "all/disable_ipv6"
 DEVICE = "fab"
 """What the names of a node's NICs begin with, inside the node."""
 
+# For nft(8). The kernel believes in a narrow path whatever packet the error quotes; only of TCP it looks at connection
+# and sequence number (RFC 5927, 4.1). Other protocols would answer with fragments, which no switch passes. The offsets
+# are bits: 8 octets of ICMP, then the quoted header up to its protocol (RFC 791, 3.1; RFC 8200, 3).
+_ARRIVES = f'add rule inet odyssey_icmp input iifname "{DEVICE}*"'
+ICMP_FILTER = f"""
+    add table inet odyssey_icmp
+    add chain inet odyssey_icmp input {{ type filter hook input priority filter; }}
+    flush chain inet odyssey_icmp input
+    {_ARRIVES} icmp type destination-unreachable icmp code frag-needed @th,136,8 != 6 counter drop
+    {_ARRIVES} icmpv6 type packet-too-big @th,112,8 != 6 counter drop
+"""
+
 
 @dataclass(frozen=True, slots=True)
 class Standing:

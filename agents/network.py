@@ -82,6 +82,10 @@ class Network:
         lines = plan.address_commands(plan.addresses(attachment))
         await self._build(attachment, standing, namespace, nics, lines, plan.usable(attachment, nics))
 
+    async def filter_icmp(self, namespace: Namespace) -> None:
+        """Keep errors from a node by which anybody could narrow its paths. Raises NetworkError."""
+        await run_program(["nft", "--file", "-"], plan.ICMP_FILTER, namespace)
+
     async def detach(self, namespace: Namespace) -> None:
         """Remove the NICs of a node that is going, so that its MAC is free at once. Raises NetworkError.
 

@@ -119,6 +119,10 @@ class Plugs:
         if plug.namespace is None or plug.namespace.inode != namespace.inode:
             await self._leave(plug, namespace)
             plug.namespace = namespace.copy()
+            try:
+                await self._network.filter_icmp(namespace)
+            except NetworkError as error:  # it serves all the same
+                _log.warning("the node at %s believes forged ICMP errors: %s", plug.attachment.address, error)
 
     async def _leave(self, plug: _Plug, cleared: Namespace | None) -> None:
         """Let go of the namespace that is held; its NICs go too, unless it is the one that is `cleared` already."""

@@ -18,7 +18,7 @@ FILES = Path(__file__).with_name("host")
 """Laid over Debian's files."""
 DEBIANS = (
     "apparmor", "busybox-static", "ca-certificates", "dbus", "docker.io", "e2fsprogs", "fdisk", "grub-pc-bin",
-    "iproute2", "kmod", "linux-image-cloud-amd64", "python3", "rsync", "systemd-resolved", "systemd-sysv",
+    "iproute2", "kmod", "linux-image-cloud-amd64", "nftables", "python3", "rsync", "systemd-resolved", "systemd-sysv",
     "systemd-timesyncd", "tiny-initramfs", "udev",
 )  # fmt: skip
 OURS = ("odyssey", "odyssey-agent")

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -58,6 +59,9 @@ def _of_programs() -> Iterator[Finding]:
         yield Finding("fault", "busybox", text, remedy)
     if not PROGRAM.exists():
         yield Finding("warning", "rsync", f"{PROGRAM} is missing: no volume can move", "apt-get install rsync")
+    if shutil.which("nft") is None:
+        remedy = "apt-get install nftables; systemctl restart odyssey-agent"
+        yield Finding("warning", "nftables", "nft is missing: nodes believe forged ICMP errors", remedy)
 
 
 async def _of_kernel(kind: str, probe: str, module: str) -> Finding:

@@ -29,6 +29,7 @@ class FakeNetwork(Network):
         self.said: list[str] = []
         self.vlans: set[str] = set()
         self.fails = False
+        self.filtered = 0
         self.gate = asyncio.Event()
         self.gate.set()
         self.at_once = self.most_at_once = 0
@@ -68,6 +69,11 @@ class FakeNetwork(Network):
             raise NetworkError("ip failed")
         self.stood.append(standing)
         return ()
+
+    async def filter_icmp(self, namespace: Namespace) -> None:
+        self.filtered += 1
+        if self.fails:
+            raise NetworkError("nft is missing")
 
     async def detach(self, namespace: Namespace) -> None:
         self.said.append("detach")
@@ -169,3 +175,15 @@ async def test_a_vlan_interface_is_not_removed_below_a_node_that_is_being_attach
     assert "eth0.120" in network.vlans
     network.gate.set()
     await asyncio.gather(attaching, dropping)
+
+
+async def test_each_namespace_gets_the_filter_once_and_serves_without_it(
+    network: FakeNetwork, here: Namespace, caplog: pytest.LogCaptureFixture
+) -> None:
+    made = plugs(network)
+    for _ in range(2):
+        await made.mend("a-b-1", PLAIN, True, HOLDER, here)
+    assert network.filtered == 1
+    network.fails = True
+    await made.attach("a-b-2", PLAIN, True, HOLDER, here, {})
+    assert network.said == ["attach"] and "believes forged ICMP errors: nft is missing" in caplog.text

@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Which errors about a narrow path a node believes, in a network namespace of the real kernel."""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+import subprocess
+from collections.abc import Iterator
+from ipaddress import ip_address
+
+import pytest
+
+from agents.namespace import Namespace
+from agents.network import Network, run_program
+
+_NODE = """
+ip link set lo name fab0 up
+echo ready; cat
+"""
+MTU = 1300
+
+
+@pytest.fixture
+def node() -> Iterator[Namespace]:
+    """What it sends to itself arrives as from the fabric."""
+    if os.geteuid() != 0:
+        pytest.skip("needs root")
+    command = ["unshare", "--net", "sh", "-ec", _NODE]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout is not None and holder.stdout.readline() == b"ready\n"
+        with Namespace(os.open(f"/proc/{holder.pid}/ns/net", os.O_RDONLY)) as namespace:
+            yield namespace
+
+
+def too_big(address: str, quoted: int) -> bytes:
+    ends = 2 * ip_address(address).packed + bytes(8)
+    if ":" in address:
+        return struct.pack("!BBHIIHBB", 2, 0, 0, MTU, 6 << 28, 1460, quoted, 64) + ends
+    return struct.pack("!BBHIBBHIBBH", 3, 4, 0, MTU, 0x45, 0, 1500, 0x4000, 64, quoted, 0) + ends
+
+
+@pytest.mark.parametrize(
+    ("address", "family", "icmp"),
+    [("127.0.0.1", socket.AF_INET, socket.IPPROTO_ICMP), ("::1", socket.AF_INET6, socket.IPPROTO_ICMPV6)],
+)
+async def test_only_an_error_that_quotes_tcp_arrives(node: Namespace, address: str, family: int, icmp: int) -> None:
+    def first() -> bytes:
+        with socket.socket(family, socket.SOCK_RAW, icmp) as raw:
+            raw.settimeout(30)
+            for quoted in (icmp, socket.IPPROTO_UDP, socket.IPPROTO_ESP, socket.IPPROTO_TCP):
+                raw.sendto(too_big(address, quoted), (address, 0))
+            return raw.recv(200)
+
+    for _ in range(2):  # as after a restart of the agent
+        await Network("test").filter_icmp(node)
+    assert (await node.run(first)).endswith(too_big(address, socket.IPPROTO_TCP)[4:])
+    assert (await run_program(["nft", "list", "ruleset"], None, node)).count("drop") == 2
