@@ -16,6 +16,7 @@ from odyssey.api.inside import Inside
 from odyssey.api.method import Answer, Asked, Method, Params, Progress, Rpc, Scope, answers, methods_of
 from odyssey.api.publishing import EventRate, misuse
 from odyssey.api.roles import (
+    OF_THE_PLATFORM,
     AccessRole,
     Forbidden,
     Permission,
@@ -101,7 +102,7 @@ class Joining:
 def _permission(service: str, system: Mapping[str, Any]) -> Permission:
     document = system.get("document", {})
     platform = system.get("platform") or document.get("platform", "")
-    network = system.get("Network", {}).get("name", "")
+    network = "" if service in OF_THE_PLATFORM else system.get("Network", {}).get("name", "")
     # The document's own schema comes later: what is no name there is the name of no platform.
     return Permission(service, platform if isinstance(platform, str) else "", network)
 

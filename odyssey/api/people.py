@@ -12,7 +12,7 @@ import schemas
 from odyssey.api.explaining import Services, mistakes, needed, reasons, ways, where
 from odyssey.api.method import Answer, Asked, Params, Scope, answers
 from odyssey.api.publishing import misuse
-from odyssey.api.roles import READING_WORD, AccessRole, Allowance, Permission, authorise, permits
+from odyssey.api.roles import OF_THE_PLATFORM, READING_WORD, AccessRole, Allowance, Permission, authorise, permits
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.security.login.directory import Away, Denied
 from odyssey.security.login.realm import Realms
@@ -178,6 +178,6 @@ def _require_publishable(who: Caller, service: str) -> None:
 
 def _scope(service: str, path: tuple[str, ...]) -> Scope:
     """That of a service call, by the objects that it names."""
-    if "Network" in path:
+    if "Network" in path and service not in OF_THE_PLATFORM:
         return "network"
     return "everything" if service == "setInventory" or path[-1] in ("Host", "Place", "Switch", "Pool") else "platform"

@@ -142,6 +142,8 @@ READING = (
     "subscribe:*",
 )  # fmt: skip
 """What only looks: `@reading` in the services of a role document stands for it. A probe of a switch is not among it."""
+OF_THE_PLATFORM = ("addNetwork",)
+"""Calls that name a network and concern all: a new one may name any secret, shared volume and port of its platform."""
 READING_WORD = "@reading"
 
 DEFAULT_ROLES: tuple[AccessRole, ...] = (

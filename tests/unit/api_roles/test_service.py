@@ -39,3 +39,17 @@ async def test_a_store_that_cannot_write_is_told_and_is_no_fault_inside() -> Non
     with pytest.raises(RpcError, match="disk is full; then repeat the call") as failed:
         await ServiceCalls(engine, DEFAULT_ROLES).call(Asked(Caller("lab", "operator", "ann"), call, AsyncMock()))
     assert failed.value.code == "store_failed"
+
+
+async def test_a_role_for_one_network_cannot_write_which_secrets_that_has() -> None:
+    def asked(service: str) -> Asked:
+        system = {"platform": "shop", "Network": {"name": "lb"}}
+        call = {"SYSServiceID": service, "id": "x", "data": [{"System": system}]}
+        return Asked(Caller("lab", "publisher", "shop"), call, AsyncMock())
+
+    allow = [{"services": ["*"], "platforms": ["shop"], "networks": ["lb"]}]
+    calls = ServiceCalls(AsyncMock(), roles_from_documents({"lb": {"subjects": ["publisher/shop"], "allow": allow}}))
+    await calls.call(asked("restartNetwork"))
+    with pytest.raises(RpcError, match="addNetwork on shop"):
+        await calls.call(asked("addNetwork"))
+    await ServiceCalls(AsyncMock(), SHOP).call(asked("addNetwork"))
