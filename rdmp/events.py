@@ -187,7 +187,7 @@ class EventBus:
             events = await self._log.read(cursor, self._limits.event_batch)
             following = events[0].index if events else newest + 1
             if following > cursor:
-                if not await self._log.read_back(cursor, 1):  # a gap in the middle is of superseded events
+                if not await self._log.read_back(cursor, 1):  # a gap in the middle is of superseded or unrated events
                     lost(cursor, following)
                 cursor = following
             for event in events:

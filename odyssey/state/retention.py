@@ -33,9 +33,9 @@ class Retention:
         # First, so that those who publish all day do not push the cluster's own history out.
         await self._store.compact(min(SUPERSEDED_KEPT, self._kept // 10))
         forgotten = 0
-        while (count := await self._store.trim(self._kept, before, limit=_BATCH)) > 0:
+        while (count := await self._store.trim(self._kept, before, limit=_BATCH)) == _BATCH:
             forgotten += count
-        return forgotten
+        return forgotten + count
 
     async def run(self) -> None:
         """Trim again and again until cancelled."""

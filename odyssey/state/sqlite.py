@@ -18,6 +18,8 @@ from typing import TypeVar
 from odyssey.state.chain import Account, AuditHead, AuditRow
 from odyssey.state.store import (
     SCHEMA_VERSION,
+    UNRATED_PUBLISHER,
+    UNRATED_TOPICS,
     Conflict,
     Contents,
     Document,
@@ -31,6 +33,7 @@ from odyssey.state.store import (
     StoreError,
     StoreUnusableError,
     Written,
+    beyond_their_half,
     check_schema,
     encode,
 )
@@ -54,6 +57,7 @@ DELETE FROM event WHERE idx IN (
             (SELECT group_concat(key) FROM (SELECT key FROM json_each(data, '$.metrics') ORDER BY key)))
     ORDER BY idx DESC LIMIT -1 OFFSET ?)
 """
+_UNRATED = f"FROM event WHERE (publisher GLOB '{UNRATED_PUBLISHER}*' OR topic IN {UNRATED_TOPICS})"
 _FORWARDS = "SELECT idx, time, topic, data, publisher FROM event WHERE idx > ? ORDER BY idx LIMIT ?"
 _BACKWARDS = "SELECT idx, time, topic, data, publisher FROM event WHERE idx < ? ORDER BY idx DESC LIMIT ?"
 
@@ -283,12 +287,15 @@ def _append(connection: sqlite3.Connection, event: NewEvent) -> int:
 
 
 def _trim(connection: sqlite3.Connection, kept: int, before: str, size: int, limit: int) -> int:
+    last = beyond_their_half(connection.execute(f"SELECT idx, length(data) {_UNRATED} ORDER BY idx DESC"), kept, size)
+    query = f"DELETE FROM event WHERE idx IN (SELECT idx {_UNRATED} AND idx <= ? ORDER BY idx LIMIT ?)"
+    unrated = connection.execute(query, (last, limit)).rowcount
     beyond = connection.execute("SELECT idx FROM event ORDER BY idx DESC LIMIT 1 OFFSET ?", (kept,)).fetchone()
     # Only a beginning is cut off, whatever the clock did.
     (young,) = connection.execute("SELECT MIN(idx) FROM event WHERE time >= ?", (before,)).fetchone()
     end = max(beyond[0] + 1 if beyond else 0, young if young is not None else _last_event(connection) + 1)
     query = "DELETE FROM event WHERE idx IN (SELECT idx FROM event WHERE idx < ? ORDER BY idx LIMIT ?)"
-    return connection.execute(query, (max(end, _fitting(connection, size)), limit)).rowcount
+    return unrated + connection.execute(query, (max(end, _fitting(connection, size)), limit - unrated)).rowcount
 
 
 def _fitting(connection: sqlite3.Connection, size: int) -> int:

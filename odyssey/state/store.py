@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,6 +22,9 @@ RESTORED = "restored"
 """Key of the document that stands while the store may know less than the members do."""
 EPOCH_LEAP = 1024
 """What a restore adds to the epoch, to get above those that members have seen since the backup."""
+UNRATED_PUBLISHER = "controller/"
+UNRATED_TOPICS = ("peer.connected", "peer.lost", "hub.fenced", "controller.appointed", "controller.synced")
+"""Events that a member can cause at any rate: those of controllers, and what odysseyd tells when somebody dials."""
 encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
 
 
@@ -210,6 +213,7 @@ class Store(ABC):
     async def trim(self, kept: int, before: str, *, limit: int = 5000) -> int:
         """Forget events, oldest first: those beyond the newest `kept`, and those older than `before` (RFC 3339, UTC).
 
+        Unrated events (`UNRATED_TOPICS`) have half of the log: the older ones go first, and push nothing else out.
         At most `limit` at once, so that nobody waits long for it. Returns how many were forgotten; indexes stay used.
         """
 
@@ -250,6 +254,16 @@ class Store(ABC):
     async def failed(self) -> StoreError:
         """Wait until this leader can never write again, and return why: FencedError or LostError."""
         return await asyncio.Future[StoreError]()
+
+
+def beyond_their_half(unrated: Iterable[tuple[int, int]], kept: int, size: int) -> int:
+    """The index up to which unrated events go, 0 if none does; `unrated` are their indexes and sizes, newest first."""
+    used = 0
+    for count, (index, length) in enumerate(unrated, 1):
+        used += length
+        if 2 * count > kept or 2 * used > size:
+            return index
+    return 0
 
 
 def check_schema(found: int) -> None:

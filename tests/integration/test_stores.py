@@ -26,6 +26,7 @@ from odyssey.state.store import (
     Step,
     Store,
     StoreUnusableError,
+    beyond_their_half,
 )
 from rdmp.events import EventBus, NewEvent
 from rdmp.limits import Limits
@@ -146,6 +147,19 @@ async def test_scaling_events_push_out_neither_history_nor_what_still_counts(sto
     assert [event.index async for event in backwards(log, 1, 2000)] == [2000, 1999, 6, 5, 4, 3, 2, 1]
     following = EventBus(log, Limits(), lambda: 0).follow([">"], 7, 2000, lambda *_: pytest.fail("nothing is lost"))
     assert (await anext(following)).index == 1999
+
+
+async def test_a_flood_without_a_rate_takes_half_of_the_log(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retention, "_BATCH", 7)
+    now = "2999-01-01T00:00:00Z"
+    flood = [NewEvent("switch.port", {}, now, "controller/controller"), NewEvent("peer.lost", {}, now)] * 10
+    await store.commit(None, [NewEvent("node.admitted", {}, now)] * 4 + flood)
+    assert await Retention(store, 6, 86400.0).trim() == 18
+    assert [event.index for event in await store.read(0, 100)] == [2, 3, 4, 22, 23, 24]
+
+
+def test_large_events_without_a_rate_take_half_of_the_bytes() -> None:
+    assert beyond_their_half([(9, 30), (7, 20), (4, 1)], 1000, 100) == 4
 
 
 async def test_the_epoch_rises_with_every_leader_and_the_incarnation_stays(stores: Stores) -> None:

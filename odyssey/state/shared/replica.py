@@ -16,7 +16,21 @@ from typing import Any, NamedTuple
 
 from odyssey.state.chain import Account, AuditHead, AuditRow
 from odyssey.state.shared.database import AUDIT_ROWS, Position
-from odyssey.state.store import SCHEMA_VERSION, Conflict, Contents, Document, Holder, Meta, Set, Step, Written, encode
+from odyssey.state.store import (
+    SCHEMA_VERSION,
+    UNRATED_PUBLISHER,
+    UNRATED_TOPICS,
+    Conflict,
+    Contents,
+    Document,
+    Holder,
+    Meta,
+    Set,
+    Step,
+    Written,
+    beyond_their_half,
+    encode,
+)
 from rdmp.events import Event, NewEvent
 
 BODY_SIZE = 1_000_000
@@ -43,6 +57,10 @@ class _Event(NamedTuple):
     topic: str
     text: str
     publisher: str | None
+
+    @property
+    def unrated(self) -> bool:
+        return self.topic in UNRATED_TOPICS or (self.publisher or "").startswith(UNRATED_PUBLISHER)
 
     def parsed(self) -> Event:
         return Event(self.n, self.time, self.topic, json.loads(self.text), self.publisher)
@@ -168,11 +186,15 @@ class Replica:
         return superseded[kept:]
 
     def expired(self, kept: int, before: str, size: int) -> list[int]:
-        """The events that `Store.trim` forgets, and those beyond the newest `size` characters; oldest first."""
-        count = len(self.events)
-        young = next((place for place, event in enumerate(self.events) if event.time >= before), count)
-        fitting = bisect_right(list(accumulate(len(event.text) for event in reversed(self.events))), size)
-        return [event.n for event in self.events[: max(young, count - min(kept, fitting))]]
+        """The events that `Store.trim` forgets, and those beyond the newest `size` characters."""
+        unrated = [event for event in self.events if event.unrated]
+        last = beyond_their_half(((event.n, len(event.text)) for event in reversed(unrated)), kept, size)
+        events = [event for event in self.events if event.n > last or not event.unrated]
+        count = len(events)
+        young = next((place for place, event in enumerate(events) if event.time >= before), count)
+        fitting = bisect_right(list(accumulate(len(event.text) for event in reversed(events))), size)
+        old = events[: max(young, count - min(kept, fitting))]
+        return [event.n for event in unrated if event.n <= last] + [event.n for event in old]
 
 
 def _chunks(name: str, rows: Iterable[_Document | _Event | AuditRow]) -> Iterator[str]:
