@@ -21,6 +21,7 @@ from typing import Any
 
 from agents.docker.containers import SANDBOX_IMAGE, WORKLOAD, Listed, Owner
 from agents.docker.engine import DockerEngine, DockerError, Login
+from agents.docker.nameless import nameless
 from agents.docker.uploads import Uploads
 from agents.driver import NodeError
 from agents.exchange import CHUNK, Exchange, Parcel, Source, Tell, Transfer, Unavailable
@@ -164,10 +165,8 @@ class Images:
         """Get an image from the first of `sources` that hands it over."""
         reasons: list[Unavailable] = []
         for source in sources:
-            before = await self._engine.images()
-            names: list[str] = []
             try:
-                await self._exchange.receive(source, f"/{KIND}/{image}", partial(self._load, names), tell)
+                await self._exchange.receive(source, f"/{KIND}/{image}", self._load, tell)
                 if await self._engine.image(image) is not None:
                     return
                 reasons.append(Unavailable(f"{source.host} sent another image"))
@@ -175,23 +174,20 @@ class Images:
                 reasons.append(error)
             except DockerError as error:
                 reasons.append(Unavailable(f"{source.host}: {error}"))
-            finally:
-                await self._take_back(source.host, [name for name in names if not _ID.fullmatch(name)], before)
         text = f"image {image[:19]} could not be had: {'; '.join(map(str, reasons))}"
         if any(reason.busy for reason in reasons):
             raise RpcError("busy", text)
         raise NodeError(text)
 
-    def _load(self, names: list[str], transfer: Transfer, parcel: Parcel) -> None:
-        """Load what comes; `names` gets what the engine found in it, also where that ends with an error."""
-        self._require_room(parcel.size, LOADING)
-        for name in self._engine.load(transfer.counted(parcel), self._exchange.limits.silence):
-            names.append(name)
+    def _load(self, transfer: Transfer, parcel: Parcel) -> None:
+        """Load what comes. A host may not name images elsewhere, and the size that it tells may be a lie."""
+        require_room = partial(_require_free, self._root())
+        require_room(LOADING * parcel.size)
+        list(self._engine.load(nameless(transfer.counted(parcel), require_room), self._exchange.limits.silence))
 
-    async def _take_back(self, host: str, names: Sequence[str], before: Mapping[str, str]) -> None:
-        """Undo names that came along: an image was asked for by its id, and a host may not name images elsewhere."""
-        for name in names:
-            _log.warning("%s sent the name %s along, which nobody asked for; it means here what it meant", host, name)
+    async def _take_back(self, names: Sequence[str], before: Mapping[str, str]) -> None:
+        """Let the names of a file that is refused mean what they meant."""
+        for name in dict.fromkeys(names):
             if name in before:
                 await self._tag(before[name], name)
             else:
@@ -231,7 +227,7 @@ class Images:
             before = await self._engine.images()
             names = await in_thread(lambda: list(self._engine.load(chunks, self._exchange.limits.silence)))
             if SANDBOX_IMAGE in names:  # odysseyd would give the name to this image on all hosts
-                await self._take_back("the file", [name for name in names if not _ID.fullmatch(name)], before)
+                await self._take_back([name for name in names if not _ID.fullmatch(name)], before)
                 raise NodeError(f"the file has {SANDBOX_IMAGE}, which each host makes itself; save only the others")
             return {"images": [await self._arrived(name, before) for name in names]}
 
@@ -254,13 +250,7 @@ class Images:
 
     def _require_room(self, size: int, times: int) -> None:
         """Raises Unavailable where an image does not fit on the engine's disk so many times. Blocks."""
-        root = self._root()
-        free, need = shutil.disk_usage(root).free, times * size
-        if free < need:
-            raise Unavailable(
-                f"the image takes {_mib(need)} MiB meanwhile, and {root} has {_mib(free)} MiB free;"
-                " make room there, or run: odysseyctl image prune"
-            )
+        _require_free(self._root(), times * size)
 
     def _root(self) -> str:
         """Where the engine keeps its images. Blocks."""
@@ -419,6 +409,14 @@ def is_full(root: str, percent: float) -> bool:
     disk, files = shutil.disk_usage(root), os.statvfs(root)
     crowded = 100 * (files.f_files - files.f_ffree) > percent * files.f_files
     return crowded or 100 * disk.used > percent * (disk.used + disk.free)
+
+
+def _require_free(root: str, need: int) -> None:
+    if (free := shutil.disk_usage(root).free) < need:
+        raise Unavailable(
+            f"the image takes {_mib(need)} MiB meanwhile, and {root} has {_mib(free)} MiB free;"
+            " make room there, or run: odysseyctl image prune"
+        )
 
 
 def _mib(size: int) -> int:

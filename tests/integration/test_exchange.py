@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import io
+import json
 import shutil
 import subprocess
 import tarfile
@@ -155,14 +156,14 @@ async def test_only_agents_of_the_cluster_are_served_and_only_the_right_host_is_
     assert not lacks.client.images()
 
 
-def _renamed(chunks: Iterator[bytes], reference: str) -> Iterator[bytes]:
-    """What `docker save` wrote, with a name that nobody asked for."""
+def _renamed(chunks: Iterator[bytes], references: list[str]) -> Iterator[bytes]:
+    """What `docker save` wrote, with names that nobody asked for."""
     before, after = io.BytesIO(b"".join(chunks)), io.BytesIO()
     with tarfile.open(fileobj=before) as read, tarfile.open(fileobj=after, mode="w") as write:
         for member in read:
             content = read.extractfile(member)
             if member.name == "manifest.json" and content is not None:
-                text = content.read().replace(b'"RepoTags":null', f'"RepoTags":["{reference}"]'.encode())
+                text = content.read().replace(b'"RepoTags":null', f'"RepoTags":{json.dumps(references)}'.encode())
                 member.size, content = len(text), io.BytesIO(text)
             write.addfile(member, content)
     yield after.getvalue()
@@ -175,7 +176,8 @@ async def test_a_host_cannot_name_images_elsewhere(
     lacks.client.import_image_from_data(b"\0" * 1024, "shop-db", "1")
     before = lacks.identity("shop-db:1")
     honest = has.images._engine.save
-    monkeypatch.setattr(has.images._engine, "save", lambda *asked: _renamed(honest(*asked), "shop-db:1"))
+    names = ["twice:1", "twice:1", "shop-db:1"]
+    monkeypatch.setattr(has.images._engine, "save", lambda *asked: _renamed(honest(*asked), names))
     image = (await lacks.ask("image_fetch", image=has.identity(WEB), sources=[has.source()]))["image"]
     assert image == has.identity(WEB) and lacks.identity("shop-db:1") == before
 
