@@ -16,6 +16,10 @@ EPOCH_BITS = 32
 MAX_GENERATION = 2**53 - 1
 """Integers of RDMP are below 2^53."""
 
+BELIEVED_GENERATION = 2**52
+GENERATIONS_AHEAD = 2**17
+"""Above the first, an appointment rises by no more than the second: a controller that lies cannot use them up."""
+
 
 @dataclass(frozen=True, slots=True)
 class Leader:
@@ -49,7 +53,9 @@ def appoint(leader: Leader | None, seen: Collection[Candidate], *, epoch: int, m
     """
     ready = [one for one in seen if one.ready]
     floor = epoch << EPOCH_BITS
-    known = max([floor - 1, *(one.generation for one in seen), *([leader.generation] if leader else [])])
+    ours = max(floor - 1, leader.generation if leader else 0)
+    credible = max(ours, BELIEVED_GENERATION) + GENERATIONS_AHEAD
+    known = max([ours, *(min(one.generation, credible) for one in seen)])
     if leader is not None:
         present = next((one for one in ready if one.name == leader.name), None)
         if present is not None and not (missed and cut_off(present, ready)):

@@ -58,7 +58,13 @@ def test_a_generation_above_that_of_the_leader_is_outbid() -> None:
     assert appoint(LEADER, [superseded], epoch=7, missed=False) == Leader("controller", FLOOR + 91)
     heard = replace(B, generation=FLOOR + 50)
     assert appoint(LEADER, [LEADING, heard], epoch=7, missed=False) == Leader("controller", FLOOR + 51)
-    assert appoint(LEADER, [replace(A, generation=MAX_GENERATION)], epoch=7, missed=False) is None
+    assert appoint(replace(LEADER, generation=MAX_GENERATION), [B], epoch=7, missed=True) is None
+
+
+def test_a_controller_that_lies_leaves_generations_for_those_after_it() -> None:
+    after = appoint(LEADER, [LEADING, replace(B, generation=MAX_GENERATION - 1)], epoch=7, missed=False)
+    assert after is not None
+    assert appoint(after, [B], epoch=8, missed=True) == Leader("controller-2", after.generation + 1)
 
 
 def test_a_new_epoch_appoints_the_same_leader_anew() -> None:
