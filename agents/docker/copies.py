@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import shutil
 import socket
 import time
@@ -30,6 +31,8 @@ MEASURE_SECONDS = 30.0
 """For measuring a volume; one that takes longer is copied without knowing ahead whether it fits."""
 OFFER_SECONDS = 120.0
 """Within which the other host has to come for a volume."""
+INODES_PERCENT = 1
+"""Of the disk's inodes, what a copy has to leave free."""
 
 _log = logging.getLogger(__name__)
 
@@ -104,9 +107,12 @@ class Copies:
                 self._require_room(folder, 0)
 
             transfer.size, labels = params["size"], self._owner.labels(RSYNC)
-            self._engine.blocking(
-                f"write volume {name}", lambda client: rsync.run(client, labels, self._limits, connection, came)
-            )
+            try:
+                self._engine.blocking(
+                    f"write volume {name}", lambda client: rsync.run(client, labels, self._limits, connection, came)
+                )
+            finally:
+                self._require_room(folder, 0)  # the last bytes that came may have been many files
 
         try:
             if params["size"] and (here := await disk_usage(folder, MEASURE_SECONDS)) is not None:
@@ -145,6 +151,9 @@ class Copies:
                 f"no room in {folder}: {need}{free >> 20} MiB are free, and {reserve} MiB have to stay so"
                 " ([exchange] reserve_mib); make room there, or choose another host"
             )
+        files = os.statvfs(folder)
+        if 100 * files.f_ffree < INODES_PERCENT * files.f_files:
+            raise _NoRoom(f"no room in {folder}: {files.f_ffree} inodes are free; make room, or choose another host")
 
 
 class _NoRoom(NodeError):

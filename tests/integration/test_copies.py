@@ -209,9 +209,20 @@ async def test_a_copy_does_not_fill_the_disk_and_goes_if_it_does_not_fit(
         assert not await new.volumes.all()
 
 
+async def test_a_copy_that_takes_all_inodes_goes(hosts: tuple[Host, Host]) -> None:
+    old, new = hosts
+    (old.folder / "table").unlink()
+    for number in range(300):
+        (old.folder / str(number)).touch()
+    with small_disk(Path(new.client.info()["DockerRootDir"], "volumes")):
+        with pytest.raises(NodeError, match="inodes are free"):
+            await new.copy(old)
+        assert not await new.volumes.all()
+
+
 @contextmanager
 def small_disk(folder: Path) -> Iterator[None]:
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16m", "small", folder], check=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16m,nr_inodes=200", "small", folder], check=True)
     try:
         yield
     finally:
