@@ -86,3 +86,15 @@ async def test_a_platform_waits_for_the_one_on_which_it_stands(world: World) -> 
         with pytest.raises(RpcError, match="held by call slow"):
             await world.apply(blog)
     await world.apply(blog)
+
+
+@pytest.mark.parametrize(
+    ("service", "system"), [("addPlatform", {"document": BLOG}), ("removePlatform", {"platform": "blog"})]
+)
+async def test_so_does_one_that_stops_standing_on_it(world: World, service: str, system: Json) -> None:
+    db = network(1, exportedTo=["blog"])
+    await world.apply(platform({"db": db}), "shop")
+    await world.apply(platform({"app": network(3, dependsOn=ON_DB)}, "blog"))
+    async with during(world, "start shop-app-1", platform({"db": db, "app": network(2)})):
+        with pytest.raises(RpcError, match="held by call slow"):
+            await world.call(service, "leaves", system)

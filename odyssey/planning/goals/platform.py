@@ -53,7 +53,7 @@ class ApplyGoal(Goal):
         }
         builder.counts |= _woken(builder, wanted)
         locks = {ALL_PLATFORMS, platform_document(wanted.name), *map(network_document, keys_of(wanted))}
-        locks |= _related(builder.now, wanted) & builder.now.reserved
+        locks |= _related(builder.now, wanted)
         # What nodes have that are to be replaced stays until they are: the orchestrator closes it afterwards.
         rolling = replaced(builder.now, wanted)
         leaving: list[Network] = []
@@ -123,7 +123,7 @@ class RemovePlatformGoal(Goal):
             return {ALL_PLATFORMS, platform_document(self.platform)}
         if users := users_elsewhere(self.platform, builder.now):
             raise PlanRefused(_needed(builder.now, self.platform, users))
-        keys = keys_of(platform)
+        keys, related = keys_of(platform), _related(builder.now, platform)
         settle(builder, keys)
         _require_settled(builder, keys)
         builder.counts = dict.fromkeys(keys, 0)
@@ -140,7 +140,7 @@ class RemovePlatformGoal(Goal):
             draft.change(wanted_document(self.platform), None)
         draft.event("platform.removed", platform=self.platform)
         builder.add(draft)
-        return {ALL_PLATFORMS, platform_document(self.platform), *map(network_document, keys)}
+        return {ALL_PLATFORMS, platform_document(self.platform), *map(network_document, keys), *related}
 
     def undone(self, before: Snapshot) -> Goal:
         return _restored(self.platform, before)
@@ -154,10 +154,10 @@ def _require_possible(now: Snapshot, wanted: Platform) -> None:
 
 
 def _related(now: Snapshot, wanted: Platform) -> set[str]:
-    """Locks of the platforms on which one stands, and that stand on it: their nodes start and go in an order."""
-    below = {key.partition("/")[0] for key in wanted.users}
+    """Locks that others have of the platforms below one, now or then, and above it: nodes start and go in an order."""
+    below = {key.partition("/")[0] for key in (*wanted.users, *now.platforms.get(wanted.name, wanted).users)}
     above = {other for users in users_elsewhere(wanted.name, now).values() for other, _ in users}
-    return set(map(platform_document, below | above))
+    return set(map(platform_document, below | above)) & now.reserved
 
 
 def _pull_first(builder: Builder, networks: Iterable[Network]) -> None:
