@@ -314,7 +314,12 @@ class Engine:
         """Carry out a plan; go on by another one where it is outdated, or hosts or standby nodes are in its way."""
         replans = int(self._limits.replans)
         while True:
-            planned, end = await self._attempt(work, planned)
+            try:
+                planned, end = await self._attempt(work, planned)
+            except RpcError as error:
+                if error.code not in ("busy", "refused") or work.own or not work.call.transactions:
+                    raise
+                return planned, End.halfway(error)
             if end is OUTDATED:  # each time somebody has come a step further, so this ends
                 work.tell({"kind": "message", "text": "planning the rest once more: others went ahead"})
             elif replans and end.avoid.keys() - work.avoid.keys():

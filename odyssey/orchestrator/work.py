@@ -155,6 +155,12 @@ class End:
             return cls("pending", {"code": "pending", "message": text, "transaction": record.id})
         return None
 
+    @classmethod
+    def halfway(cls, refused: RpcError) -> End:
+        """The end of a call that is refused after its first transaction: that has to be told, or undone."""
+        faults = [fault.to_json() for fault in refused.faults]
+        return cls("failed", {"code": refused.code, "message": refused.message, "faults": faults})
+
     def without_a_way(self, refused: RpcError) -> End:
         """The same end, and why no other plan was tried."""
         error, way = dict(self.error or {}), "without" if self.avoid else "on"

@@ -98,3 +98,11 @@ async def test_so_does_one_that_stops_standing_on_it(world: World, service: str,
     async with during(world, "start shop-app-1", platform({"db": db, "app": network(2)})):
         with pytest.raises(RpcError, match="held by call slow"):
             await world.call(service, "leaves", system)
+
+
+async def test_a_call_that_waits_in_vain_in_its_middle_tells_what_it_has_done(world: World) -> None:
+    world.runner.fate = {"start shop-app-1": "aborted", "add platform blog": "open"}.get  # type: ignore[assignment]
+    async with during(world, "start shop-app-1", platform({"app": network(1)})) as shop:
+        await world.apply(BLOG)
+    error = shop.result()["error"]
+    assert (error["code"], error["undone"], error["undo"]["code"]) == ("aborted", False, "busy")
