@@ -36,7 +36,7 @@ class Commons:
         if ALL_PLATFORMS not in planned.locks:
             return True
         if isinstance(step, TransactionStep) and not step.nodes:
-            await self.regain(work, planned, step.objects)
+            await self._regain(work, planned, step.objects)
             return not work.overtaken
         await self.leave(work)
         return True
@@ -46,7 +46,7 @@ class Commons:
         mine = self._locks.held_by(work.call.id)
         await self._locks.release(work.call.id, {name for name in mine if not _is_common(name)})
 
-    async def regain(self, work: Work, planned: Plan, objects: Iterable[str] = ()) -> None:
+    async def _regain(self, work: Work, planned: Plan, objects: Iterable[str]) -> None:
         """Take `ALL_PLATFORMS` back, and what is common of `objects`. Raises RpcError `busy`."""
         names = planned.locks & {ALL_PLATFORMS, *filter(_is_common, objects)}
         loop, me = asyncio.get_running_loop(), work.call.id

@@ -20,7 +20,7 @@ from odyssey.config import OrchestratorLimits
 from odyssey.model.holdings import Holdings
 from odyssey.model.naming import CONTROLLER, NAMES, NETCONF, network_document, node_document
 from odyssey.model.sight import IN_WORK
-from odyssey.model.snapshot import Snapshot
+from odyssey.model.snapshot import WISHES, Snapshot
 from odyssey.orchestrator.calls import Call, CallBook, is_joint
 from odyssey.orchestrator.commons import Commons
 from odyssey.orchestrator.halt import Halt
@@ -143,9 +143,10 @@ class Engine:
         early = asyncio.get_running_loop().time() < self.started + self._limits.start_grace
         return early and not expected(state) <= state.present
 
-    def _placed(self) -> dict[str, Mapping[str, Any]]:
+    def _placed(self, but: Work | None = None) -> dict[str, Mapping[str, Any]]:
         """The documents of nodes that running plans are about to start."""
-        return {key: node for work in self._running.values() for key, node in work.placements.items()}
+        others = (work for work in self._running.values() if work is not but)
+        return {key: node for work in others for key, node in work.placements.items()}
 
     async def pursue(self, goal: Goal, reason: str, subject: str, trigger: str = "odysseyd") -> Mapping[str, Any]:
         """Reach a goal that no call asked for, and return the answer as for a call; `reason` is for people.
@@ -243,7 +244,7 @@ class Engine:
         return replace(self._known(work, holdings, switches), ports=ports)
 
     def _known(self, work: Work, holdings: Mapping[str, Holdings], switches: frozenset[str] = frozenset()) -> Snapshot:
-        snapshot = self._view.snapshot(holdings, self._questions.present(), self._placed(), switches)
+        snapshot = self._view.snapshot(holdings, self._questions.present(), self._placed(but=work), switches)
         hidden = frozenset(name for name in {**snapshot.platforms, **snapshot.coming} if not work.may_hear_of(name))
         return replace(
             snapshot, avoid=dict(work.avoid), cut=self.cut, hidden=hidden, asker=work.call.subject, time=time.time(),
@@ -329,7 +330,7 @@ class Engine:
             else:
                 return planned, end
             try:
-                planned = await self._anew(work, planned)
+                _, planned, _ = await self._begin(work)
             except RpcError as refused:
                 return planned, end.without_a_way(refused)
 
@@ -338,13 +339,8 @@ class Engine:
         if (pull := planned.pull()) is not None:
             if (end := await self._steps(work, pull)).state != "done":
                 return planned, end
-            planned = await self._anew(work, planned)
+            _, planned, _ = await self._begin(work)
         return planned, await self._steps(work, planned)
-
-    async def _anew(self, work: Work, planned: Plan) -> Plan:
-        """Another plan. Nobody sees meanwhile which subnets and VLANs it has chosen, so nobody may take any."""
-        await self._commons.regain(work, planned)
-        return (await self._begin(work))[1]
 
     async def _undo(self, work: Work, goal: Goal | None) -> Mapping[str, Any] | None:
         """Lead back by compensating transactions; tells what failed, None if nothing did."""
@@ -361,7 +357,8 @@ class Engine:
 
     async def _plan(self, work: Work) -> tuple[Goal, Plan, Snapshot]:
         """Plan on the newest state, where no earlier plan of the work counts. Raises RpcError with every fault."""
-        work.placements = {}
+        # Others go on seeing which subnets and VLANs it has chosen.
+        work.placements = {key: one for key, one in work.placements.items() if key.startswith(WISHES)}
         asked = work.options
         options = PlanOptions(
             new_volumes=asked.get("newVolume", False), again=asked.get("again", False),

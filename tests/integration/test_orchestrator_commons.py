@@ -11,7 +11,9 @@ from typing import Any
 
 import pytest
 
+from odyssey.model.holdings import Holdings
 from odyssey.model.naming import NETCONF
+from odyssey.planning.choosing import completed
 from odyssey.planning.netconf import device_documents
 from odyssey.state.sqlite import SqliteStore
 from rdmp.rpc import RpcError
@@ -106,3 +108,26 @@ async def test_a_call_that_waits_in_vain_in_its_middle_tells_what_it_has_done(wo
         await world.apply(BLOG)
     error = shop.result()["error"]
     assert (error["code"], error["undone"], error["undo"]["code"]) == ("aborted", False, "busy")
+
+
+async def test_a_chosen_vlan_is_kept_while_the_next_plan_waits(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def bare(_: Any) -> dict[str, Holdings]:
+        return dict.fromkeys(("h1", "h2"), Holdings())
+
+    async def fetch(*_: Any) -> None:
+        monkeypatch.undo()
+        assert world.engine.locks.take(["device/sw1"], "somebody")
+
+    def without_vlan(name: str, number: int) -> Json:
+        app = network(number, image="registry.example/app:1")
+        del app["vlan"]
+        return {"document": platform({"app": app}, name)}
+
+    monkeypatch.setattr(world.participants, "holdings", bare)
+    world.runner.fetch = fetch  # type: ignore[attr-defined]
+    shop = asyncio.create_task(world.call("addPlatform", "shop", without_vlan("shop", 1)))
+    await until(lambda: world.engine.locks.holder("device/sw1") == "somebody", "the image is pulled")
+    blog = completed(without_vlan("blog", 2)["document"], world.engine.seen())
+    await world.engine.locks.release("somebody")
+    await shop
+    assert blog["networks"]["app"]["vlan"] != world.view.documents["platform/shop"]["networks"]["app"]["vlan"]
