@@ -90,7 +90,7 @@ def _status(answer: bytes) -> int:
     words = line.split(b" ", 2)
     if not end or len(words) < 2 or not words[0].startswith(b"HTTP/1.") or not words[1].isdigit():
         return 0
-    return int(words[1])
+    return int(words[1]) if len(words[1]) == 3 else 0
 
 
 async def _command(health: Health, run: RunCommand) -> Probe:
