@@ -4,8 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import base64
-import json
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import replace
@@ -18,7 +16,7 @@ from agents.docker.engine import DockerEngine, DockerError
 from agents.docker.errors import for_people
 from agents.docker.gonelogs import BYTES, GoneLogs, frames, last, time_of
 from agents.docker.idle import as_program
-from agents.docker.wire import Request, exchange
+from agents.docker.wire import Request, exchange, stat_of
 from agents.driver import NodeError
 from agents.inside import Found, Inside, Window
 
@@ -143,10 +141,7 @@ class DockerInside(Inside):
             return "directory" if stat["mode"] & _DIRECTORY else "file", path
 
     async def _stat(self, what: str, node: str, path: str) -> Mapping[str, Any]:
-        line = await exchange(self._engine, await self._archive("HEAD", what, node, path))
-        line.close()
-        found: Mapping[str, Any] = json.loads(base64.b64decode(line.headers["x-docker-container-path-stat"]))
-        return found
+        return await stat_of(self._engine, what, await self._container(node), path)
 
     async def unpack(self, node: str, folder: str, archive: AsyncIterator[bytes]) -> None:
         with for_people():

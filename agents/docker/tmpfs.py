@@ -15,6 +15,7 @@ from typing import Any
 
 from agents.docker.containers import Container, tmpfs_mode
 from agents.docker.engine import DockerEngine, DockerError
+from agents.docker.wire import stat_of
 
 _log = logging.getLogger(__name__)
 
@@ -25,10 +26,9 @@ async def set_modes(engine: DockerEngine, container: str, tmpfs: Mapping[str, An
         return {}
     found, missing = Container.parse(document), {}
     for path, said in tmpfs.items():
-        if any(PurePosixPath(path).is_relative_to(volume) for volume in found.volumes):
-            continue
         try:
-            await _set_mode(engine, found, path, tmpfs_mode(said))
+            if not await _in_a_volume(engine, found, path):
+                await _set_mode(engine, found, path, tmpfs_mode(said))
         except DockerError as error:
             if error.unreachable:
                 raise
@@ -37,6 +37,21 @@ async def set_modes(engine: DockerEngine, container: str, tmpfs: Mapping[str, An
             else:  # no reason to keep the node down: another runc does not need it
                 _log.warning("%s", error)
     return missing
+
+
+async def _in_a_volume(engine: DockerEngine, container: Container, path: str) -> bool:
+    if not container.volumes:
+        return False
+    folder, *volumes = [await _resolved(engine, container, one) for one in (path, *container.volumes)]
+    return any(map(folder.is_relative_to, volumes))
+
+
+async def _resolved(engine: DockerEngine, container: Container, path: str) -> PurePosixPath:
+    """The path without links, such as /var/run; the engine tells only of one that comes last."""
+    found, what = PurePosixPath("/"), f"look at {path} in container {container.name}"
+    for name in PurePosixPath(path).parts[1:]:
+        found /= (await stat_of(engine, what, container.id, str(found / name)))["linkTarget"] or name
+    return found
 
 
 async def _set_mode(engine: DockerEngine, container: Container, path: str, mode: int) -> None:

@@ -7,6 +7,7 @@ docker-py gives each such connection a thread, and loses what the engine sends t
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
@@ -128,6 +129,14 @@ async def exchange(engine: DockerEngine, request: Request) -> Exchange:
     except OSError as error:
         why = (error.strerror or str(error)).lower()
         raise DockerError(f"cannot {request.what}: {why}", unreachable=True) from error
+
+
+async def stat_of(engine: DockerEngine, what: str, container: str, path: str) -> Mapping[str, Any]:
+    """Return `mode` and `linkTarget`, the end of all links, of a path in a container. Raises DockerError."""
+    line = await exchange(engine, Request(what, "HEAD", f"/containers/{container}/archive", {"path": path}))
+    line.close()
+    found: Mapping[str, Any] = json.loads(base64.b64decode(line.headers["x-docker-container-path-stat"]))
+    return found
 
 
 async def _connect(url: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

@@ -13,6 +13,7 @@ import pytest
 
 import schemas
 from agents.docker.containers import Paths, Policy, workload_config
+from agents.docker.tmpfs import set_modes
 from agents.spec import NodeSpec
 from rdmp.participant import Refused
 from tests.integration.agent_support import WEB, Agent, DockerHost, docker_host, node_spec, operation
@@ -175,9 +176,20 @@ async def test_a_task_votes_by_its_exit_code_and_leaves_nothing(agent: Agent) ->
 
 async def test_a_tmpfs_has_its_mode_over_a_folder_of_the_image_and_after_a_restart(agent: Agent) -> None:
     tmpfs = {"/new/folder": {}, "/etc": {"mode": "0775"}}
-    await agent.add("t1", node_spec(container={"tmpfs": tmpfs, "readOnly": True}))
+    volumes = [{"name": "shop-app-1-data", "path": "/srv/data"}]
+    await agent.add("t1", node_spec(container={"tmpfs": tmpfs, "readOnly": True}, volumes=volumes))
     engine, modes = agent.driver._engine, ["stat", "-c", "%a", *tmpfs]
     first = await engine.execute("shop-app-1", modes, PATIENCE)
     await engine.run("restart it", lambda client: client.restart("shop-app-1", timeout=0))
     second = await engine.execute("shop-app-1", modes, PATIENCE)
     assert first.output == second.output == "1777\n775\n"
+
+
+async def test_a_link_leads_the_mode_of_a_tmpfs_into_no_volume(agent: Agent) -> None:
+    await agent.add("t1", node_spec(volumes=[{"name": "shop-app-1-data", "path": "/data"}]))
+    engine = agent.driver._engine
+    made = "mkdir -m 700 /data/own /plain; ln -s data /link; ln -s link/own /deep; ln -s plain /other"
+    await engine.execute("shop-app-1", ["sh", "-c", made], PATIENCE)
+    await set_modes(engine, "shop-app-1", {"/link/own": {}, "/deep": {}, "/other": {}})
+    modes = await engine.execute("shop-app-1", ["stat", "-c", "%a", "/data/own", "/plain"], PATIENCE)
+    assert modes.output == "700\n1777\n"
