@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,7 @@ from odyssey.state.view import StateView
 from rdmp.records import TxRecord
 from rdmp.rpc import RpcError
 from tests.unit.planning.worlds import inventory
+from tests.waiting import PATIENCE
 
 Json = dict[str, Any]
 LIMITS = OrchestratorLimits(lock_wait=0.3, settle_interval=0.1, calls=2)
@@ -142,7 +144,14 @@ class World:
 
     async def start(self) -> None:
         await self.log.load()
-        self.engine = Engine(self.view, self.calls, self.participants, self.runner, LIMITS, Halt(self.store))  # type: ignore[arg-type]
+        self._build(LIMITS)
+
+    def be_patient(self) -> None:
+        """For a test in which a call has to outwait a lock, however busy the machine is; before that call."""
+        self._build(replace(LIMITS, lock_wait=PATIENCE))
+
+    def _build(self, limits: OrchestratorLimits) -> None:
+        self.engine = Engine(self.view, self.calls, self.participants, self.runner, limits, Halt(self.store))  # type: ignore[arg-type]
         self.decider = Decider(self.engine, self.view, self.participants, None, None, Images(), None, 1.0)  # type: ignore[arg-type]
 
     async def call(self, service: str, call_id: str, system: Json, **options: Any) -> Mapping[str, Any]:

@@ -123,6 +123,7 @@ async def test_a_chosen_vlan_is_kept_while_the_next_plan_waits(world: World, mon
         del app["vlan"]
         return {"document": platform({"app": app}, name)}
 
+    world.be_patient()
     monkeypatch.setattr(world.participants, "holdings", bare)
     world.runner.fetch = fetch  # type: ignore[attr-defined]
     shop = asyncio.create_task(world.call("addPlatform", "shop", without_vlan("shop", 1)))

@@ -125,6 +125,7 @@ async def test_whoever_takes_up_the_call_of_another_is_named_in_its_records(worl
 
 
 async def test_calls_beyond_the_limit_leave_nothing(world: World) -> None:
+    world.be_patient()
     await world.apply(platform({"app": network(1)}))
     world.runner.may_go_on.clear()
     begun: list[str] = []  # a call is stored before it takes its place
