@@ -274,7 +274,7 @@ class AgentParticipant(Participant):
             await self._driver.adopt(volume)
         specs = {spec.node: spec for spec in operation.start}
         done = await asyncio.gather(
-            *(self._admit_node(name, specs.get(name), operation, tx.id) for name in sorted(operation.admit))
+            *(self._admit_node(name, specs.get(name), operation, tx) for name in sorted(operation.admit))
         )
         return _effect([*done, _Done(self._note_use(operation.adopt, tx.seq))])
 
@@ -283,16 +283,16 @@ class AgentParticipant(Participant):
         self._used |= dict.fromkeys(volumes, datetime.now(UTC).isoformat(timespec="seconds"))
         return {VOLUME_PREFIX + volume: {"used": self._used[volume], "seq": seq} for volume in volumes}
 
-    async def _admit_node(self, name: str, spec: NodeSpec | None, operation: Operation, tx: str) -> _Done:
+    async def _admit_node(self, name: str, spec: NodeSpec | None, operation: Operation, tx: Transaction) -> _Done:
         async with self._table.locked(name):
             standing = self._table.committed(name)
             if standing is not None:
                 node = replace(standing, phase=operation.admit[name])
             elif spec is not None:
-                node = Committed(spec, operation.admit[name], tx)
+                node = Committed(spec, operation.admit[name], tx.id, tx.seq)
             else:
                 return _Done(degraded=f"node {name} is not on host {self._host}")
-            new = standing is None or standing.tx == tx
+            new = standing is None or standing.tx == tx.id
             # One that ran before changes only its phase: the switches' affair, unless its NICs wait for it.
             degraded = await self._keep(node, new=new) if new or node.spec.attachment.link == "admitted" else None
             self._table.commit(node)
@@ -363,7 +363,8 @@ class AgentParticipant(Participant):
             stopped = await self._driver.stop(name, node.spec.stop_grace if node is not None else None)
             self._table.forget(name)
         kept = [*stopped.volumes, *(one.name for one in (node.spec.volumes if node is not None else ()) if one.shared)]
-        used = self._note_use(kept, seq)
+        # Its start counts: a host that was lost or put back stops a node long after the next one has run elsewhere.
+        used = self._note_use(kept, seq if node is None or node.seq is None else node.seq)
         told = [silent] if silent is not None else []
         if stopped.killed is not None:
             told.append(

@@ -263,16 +263,18 @@ class Committed:
     spec: NodeSpec
     phase: Phase
     tx: str
+    seq: int | None = None
+    """Of `tx`, which started it; None if an agent of the release before noted it."""
 
     def to_document(self) -> dict[str, Any]:
         """Return the state document."""
-        return {"spec": dict(self.spec.document), "phase": self.phase, "tx": self.tx}
+        return {"spec": dict(self.spec.document), "phase": self.phase, "tx": self.tx, "seq": self.seq}
 
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Committed:
         """Read a state document that this agent wrote. Raises schemas.SchemaError if its node-spec is not valid."""
         schemas.check("node-spec", document["spec"])
-        return cls(NodeSpec.parse(document["spec"]), document["phase"], document["tx"])
+        return cls(NodeSpec.parse(document["spec"]), document["phase"], document["tx"], document.get("seq"))
 
 
 @dataclass(frozen=True, slots=True)

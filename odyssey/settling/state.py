@@ -321,7 +321,7 @@ class _Settling:
             self._set({naming.network_document(key): state.document()})
 
     def homes(self, seq: int | None) -> None:
-        """A node's data is where it runs, else where it ran last: a volume may have moved, and its old copy stayed."""
+        """A node's data is where it runs, else where it began last: a volume may have moved, and its copy stayed."""
         used = [
             (one["used"], one.get("seq", 0), name.rpartition("-")[0], host)
             for host, agent in self._agents.items() for name, one in below(agent.documents, "volume/").items()

@@ -185,7 +185,7 @@ async def test_a_held_name_is_waited_for_and_then_refused(stage: Stage, monkeypa
 async def test_admission_makes_the_state_document(stage: Stage) -> None:
     effect = await stage.add("t1")
     assert effect.degraded is None
-    assert stage.state["node/shop-app-3"] == {"spec": document(), "phase": "admitted", "tx": "t1"}
+    assert stage.state["node/shop-app-3"] == {"spec": document(), "phase": "admitted", "tx": "t1", "seq": 1}
     assert stage.state["agent/revision"] == {"seq": 1}
     with pytest.raises(Refused, match="node shop-app-3 runs on host h1 already, from transaction t1"):
         await stage.participant.prepare(stage.tx("t2", operation([document()])))

@@ -43,3 +43,17 @@ async def test_only_a_command_erases_volumes_and_none_that_is_in_use() -> None:
     stage.driver.fails["a"] = "volume a stays: it is in use"
     effect = await stage.commit(stage.tx("t2", operation(erase={"volumes": ["a", "b", "gone"]})), "erase")
     assert effect.degraded == "volume a stays: it is in use" and list(volumes) == ["a"]
+
+
+@pytest.mark.parametrize(("lacking", "seq"), [("", 1), ("seq", 100)], ids=["this release", "the release before"])
+async def test_a_late_stop_does_not_make_an_old_copy_the_newest(lacking: str, seq: int) -> None:
+    stage = Stage(FakeDriver())
+    stage.driver.standing_volumes["shop-app-3-data"] = VolumeFacts("shop-app-3", "shop/app", "/data")
+    await stage.add("t1")
+    node = {key: value for key, value in (stage.state["node/shop-app-3"] or {}).items() if key != lacking}
+    back = Stage(stage.driver)
+    await back.participant.restore({"node/shop-app-3": node}, ())
+    back.seq = 99
+    await back.commit(back.tx("t2", operation(stop={"nodes": ["shop-app-3"]})), "stop")
+    noted = back.state["volume/shop-app-3-data"]
+    assert noted is not None and noted["seq"] == seq
