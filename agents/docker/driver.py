@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import time
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
@@ -50,6 +51,7 @@ from agents.plugs import Plugs
 from agents.policer import police
 from agents.secrets import Secrets
 from agents.spec import NodeSpec, Phase
+from rdmp.checkup import room
 
 _LIVE_RESTORE = (
     "the Docker engine of this host ends its containers when it is restarted, but nodes must outlive that;"
@@ -410,6 +412,8 @@ class DockerDriver(HostDriver):
             self._info, self._info_until = await self._engine.info(), time.monotonic() + _INFO_AGE
         images, nics = await together(self._engine.images(), self._nics.observe())
         engine = {"version": self._info["ServerVersion"], "liveRestore": bool(self._info.get("LiveRestoreEnabled"))}
+        with contextlib.suppress(OSError):  # the agent's unit hides some folders, such as /home
+            engine["disk"] = await asyncio.to_thread(room, Path(self._info["DockerRootDir"]))
         return HostFacts(images=images, engine=engine, nics=nics)
 
     @as_node_errors

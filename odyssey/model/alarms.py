@@ -464,6 +464,10 @@ def _certificates(sight: Sight) -> Iterator[Alarm]:
 def _disks(sight: Sight) -> Iterator[Alarm]:
     for name, vitals in sight.vitals.items():
         yield from disk_alarm(name, part(vitals, "disk"))
+    for host, told in sight.agents.items():
+        own, engine = part(sight.vitals.get(host, {}), "disk"), part(part(told, "docker"), "disk")
+        if own.get("size") != engine.get("size") or not any(disk_alarm(host, own)):  # one disk is told once
+            yield from (replace(one, subject=f"disk/{host}/docker") for one in disk_alarm(f"Docker on {host}", engine))
 
 
 def disk_alarm(name: str, disk: Json) -> Iterator[Alarm]:

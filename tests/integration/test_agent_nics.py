@@ -330,6 +330,7 @@ async def test_a_nic_that_never_heard_a_switch_is_used_as_soon_as_it_has_a_carri
 
 async def heard(agent: Agent, nic: str = "eth0") -> dict[str, Any]:
     observed = json.loads(json.dumps(await agent.participant.observe()))
+    assert observed["docker"]["disk"]["size"]
     assert schemas.validate("agent-observation", observed) == ()
     found: dict[str, Any] = observed["nics"][nic]
     return found

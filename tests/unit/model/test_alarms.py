@@ -6,6 +6,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 from controller.intent.fabric import SwitchPort
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.alarms import WAIT_SECONDS, alarms_of, alarms_of_platform
@@ -475,3 +477,12 @@ def test_why_a_drain_waits_is_told_to_its_end() -> None:
     state = documents() | {"host/h3": {"use": "draining"}}
     why = f"{'a long reason, ' * 20}and what to do"
     assert one(sight(documents=state, waits={"shop/db": why})).text == f"h3 is not empty yet: {why}"
+
+
+@pytest.mark.parametrize(("free", "whose"), [(1 << 39, "Docker on h1"), (0, "h1")], ids=["two disks", "one disk"])
+def test_a_full_disk_of_docker_is_told_once(free: int, whose: str) -> None:
+    full = {"path": "/var/lib/docker", "free": 0, "size": 1 << 40}
+    agents: dict[str, Any] = dict(sight().agents)
+    agents["h1"] = {**agents["h1"], "docker": {"version": "20", "disk": full}}
+    found = one(sight(agents=agents, vitals={"h1": {"disk": {**full, "free": free}}}))
+    assert found.text.startswith(f"the disk of {whose} is full")
