@@ -218,6 +218,7 @@ class Leader:
         access = Access(
             self.hub, self.view, self.revocations, self.sessions, TokenStore(self.store), web.void, self.halt
         )
+        self.alarms.revoked = access.still_revoked
         self.parts += [access, web, people]
         me = self.hub.identity.subject
         self.works += [access.notices.run, lambda: self.sessions.sweep(me), lambda: self.sessions.keep_saving(me)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.orchestrator.halt import Halt
@@ -59,6 +59,14 @@ class Access:
         self._seen[caller.subject] = caller.certificate
         return caller
 
+    def still_revoked(self) -> Iterator[str]:
+        """Who was revoked, and has shown this leader no later certificate."""
+        for subject in self._revocations.known:
+            try:
+                self._revocations.check(self._seen[subject])
+            except (KeyError, RpcError):
+                yield subject
+
     @answers("ca.revoke", effect="writes")
     async def revoke(self, asked: Asked) -> Answer:
         """Revoke all certificates that `subject` has, with its sessions and the join tokens for it and of it."""
@@ -95,6 +103,11 @@ class Access:
             names = [one.partition("/")[2] for one in known if one.startswith(f"{role}/")]
             hint = similar(subject.partition("/")[2], names) or similar(subject, known)
             why = f"this orchestrator has not heard of {subject} (--force revokes it all the same){hint}"
+        elif not force and [f"controller/{name}" for name in self._hub.connected("controller")] == [subject]:
+            why = (
+                f"{subject} is the only controller that is connected: nothing could be changed, and no node replaced,"
+                " until it has joined again (--force revokes it all the same)"
+            )
         else:
             return
         raise RpcError("refused", f"nothing was revoked: {why}")

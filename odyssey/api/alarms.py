@@ -58,6 +58,8 @@ class Alarms:
         self._scaler = scaler
         self.sources: list[Callable[[], Iterable[Alarm]]] = []
         """Each tells from memory what is wrong with odysseyd itself."""
+        self.revoked: Callable[[], Iterable[str]] = tuple
+        """Tells who was revoked and is not known to be back."""
 
     @answers("alarm.list", "platform")
     async def list(self, asked: Asked) -> Answer:
@@ -132,6 +134,7 @@ class Alarms:
             transactions=self._bus.unfinished(), held=held, certificates=self._certificates.known(),
             waits=self._decider.waits, blind=self._scaler.blind(), frozen=self._decider.frozen,
             left_open=left_open(self._view.state()),
+            revoked=frozenset(self.revoked()),
         )  # fmt: skip
 
     async def _ask(self, name: str, method: str) -> Told:

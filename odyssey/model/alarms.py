@@ -148,6 +148,7 @@ def _away(sight: Sight, host: str, *, cut: bool) -> Alarm:
         return _lost(sight, host, lost, more)
     what = "is away, and its cables are dead" if cut else "is unmanaged: its agent is not connected"
     remedy = "look at its power" if cut else f"on {host}: systemctl restart odyssey-agent; journalctl -u odyssey-agent"
+    remedy = sight.way_back("agent", host, remedy)
     if not cut and sight.nodes_on(host):
         remedy += "; until then its nodes know only their old neighbours"
     if waiting:

@@ -27,7 +27,7 @@ def controllers(sight: Sight) -> Iterator[Alarm]:
     present = sorted(name for name in sight.connected if is_controller(name))
     still = "; the switches go on as they are, and nothing can be changed"
     if not present:
-        refused = (one.partition("/")[2] for one in sight.refused)
+        refused = (one.partition("/")[2] for one in (*sight.refused, *sight.revoked))
         yield Alarm(
             Severity.CRITICAL, CONTROLLER, f"no controller is connected{still}",
             _way_back(sight, *filter(is_controller, (*sight.left, *refused))),
@@ -50,7 +50,10 @@ def controllers(sight: Sight) -> Iterator[Alarm]:
 
 def _way_back(sight: Sight, *names: str) -> str:
     """What to do about controllers that are away: no restart helps one whose certificate is refused."""
-    ways = [sight.shut_out(CONTROLLER, name) or _RESTART_CONTROLLER for name in sorted(names)]
+    ways = [
+        sight.shut_out(CONTROLLER, name) or sight.way_back(CONTROLLER, name, _RESTART_CONTROLLER)
+        for name in sorted(names)
+    ]
     return "; or ".join(dict.fromkeys(ways)) or _RESTART_CONTROLLER
 
 

@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import Any
 
 from odyssey.model.naming import maintenance_document
-from rdmp.tls import Certificate
+from rdmp.tls import Certificate, how_to_get
 
 Json = Mapping[str, Any]
 UNHEALTHY = "is not healthy"
@@ -88,6 +88,8 @@ class Sight:
     """Why nothing is moved at all."""
     refused: Mapping[str, str] = field(default_factory=dict)
     """Why the hub turns somebody away whose certificate has not ended, by `ROLE/NAME`."""
+    revoked: frozenset[str] = frozenset()
+    """Who was revoked, and has shown this leader no later certificate, as `ROLE/NAME`."""
     twins: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """By participant, the addresses of two machines that have its certificate."""
     certificates: Sequence[Certificate] = ()
@@ -226,6 +228,12 @@ class Sight:
         """Why the certificate of somebody is not good now, and what to do; None if it is, or is not known."""
         own = (one for one in self.certificates if (one.identity.role, one.identity.name) == (role, name))
         return self.refused.get(f"{role}/{name}") or next(filter(None, (one.fault(self.now) for one in own)), None)
+
+    def way_back(self, role: str, name: str, usual: str) -> str:
+        """What to do about somebody who does not dial. It may have joined again under the leader before."""
+        if f"{role}/{name}" not in self.revoked:
+            return usual
+        return f"{name} was revoked, and needs a later certificate: {how_to_get(role, name)}; if it has one, {usual}"
 
     def seen(self, node: Json) -> Json:
         """What the agent of a node tells of it, empty if it tells nothing."""

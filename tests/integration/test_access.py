@@ -262,3 +262,16 @@ async def test_a_session_expires_and_its_document_goes(tmp_path: Path, monkeypat
         sweeping = asyncio.create_task(kept.sweep("orchestrator/o1"))
         await until(gone)
         sweeping.cancel()
+
+
+async def test_the_only_controller_is_revoked_by_force_and_the_next_leader_knows_why_it_is_away(site: Site) -> None:
+    await site.join()
+    await site.serve("setInventory", "inventory", {"document": INVENTORY})
+    with pytest.raises(RpcError, match="the only controller"):
+        await site.ask("ca.revoke", subject="controller/controller")
+    await site.ask("ca.revoke", subject="controller/controller", force=True)
+    await site.leave()
+    await site.stop()
+    await site.start()
+    (alarm,) = (one for one in (await site.ask("alarm.list"))["alarms"] if one["subject"] == "controller")
+    assert "host join controller --role controller" in alarm["remedy"]

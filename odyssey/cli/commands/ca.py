@@ -109,7 +109,7 @@ def issue(
 @ca.command()
 @click.argument("subject", metavar="ROLE/NAME", shell_complete=known_names("subject"))
 @click.option("--reason", help="Why, for the list and the audit log.")
-@click.option("--force", is_flag=True, help="Also a name of which odysseyd has not heard.")
+@click.option("--force", is_flag=True, help="Also a name of which odysseyd has not heard, or the only controller.")
 def revoke(app: App, subject: str, reason: str | None, force: bool) -> None:
     """Shut somebody out: all certificates that ROLE/NAME has now, its connections, sessions and unused join tokens.
 

@@ -486,3 +486,9 @@ def test_a_full_disk_of_docker_is_told_once(free: int, whose: str) -> None:
     agents["h1"] = {**agents["h1"], "docker": {"version": "20", "disk": full}}
     found = one(sight(agents=agents, vitals={"h1": {"disk": {**full, "free": free}}}))
     assert found.text.startswith(f"the disk of {whose} is full")
+
+
+def test_a_revoked_host_that_does_not_dial_is_told_to_join() -> None:
+    others = {host: told for host, told in sight().agents.items() if host != "h1"}
+    found = one(sight(connected=only(*others), agents=others, revoked=frozenset({"agent/h1"})))
+    assert "host join h1" in found.remedy
