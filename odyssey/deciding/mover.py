@@ -185,5 +185,5 @@ def _waits(terms: Terms, start: Mapping[int, int], admit: Sequence[str], live: I
     if terms.paused:
         return "it is paused"
     if any(member.phase == COMING for member in live):
-        return "new nodes are started, once their hosts have the image"
+        return "new nodes get their image, start and have to become healthy"
     return "the canary is watched" if terms.canary is not None else "new nodes have to prove themselves"

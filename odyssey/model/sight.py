@@ -15,8 +15,8 @@ from rdmp.tls import Certificate, how_to_get
 Json = Mapping[str, Any]
 UNHEALTHY = "is not healthy"
 """What is said of a node whose program is there and does not serve."""
-REASON = 200
-"""Characters of a reason that a participant gave."""
+REASON = 290
+"""Characters of a reason that a participant gave: some end with commands that name a node several times."""
 NO_ROOM = "no host can take"
 """How it begins when a network waits for room."""
 NO_QUOTA = "the quota has no room for"

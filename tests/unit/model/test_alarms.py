@@ -492,3 +492,11 @@ def test_a_revoked_host_that_does_not_dial_is_told_to_join() -> None:
     others = {host: told for host, told in sight().agents.items() if host != "h1"}
     found = one(sight(connected=only(*others), agents=others, revoked=frozenset({"agent/h1"})))
     assert "host join h1" in found.remedy
+
+
+def test_the_commands_at_the_end_of_a_reason_are_told_whole() -> None:
+    reason = (
+        "volume postgresql-db-2-data has gone from this host; bring it back, or begin with an empty one: odysseyctl"
+        " node rm postgresql-db-2, then odysseyctl node add postgresql/db --name postgresql-db-2 --new-volume"
+    )
+    assert reason in one(sight(fabric=Silence(reason))).text
