@@ -103,9 +103,10 @@ class Database(control.Node):
                 self._drop(me, name)  # an old volume knows peers of former times
             for (name,) in run(me, "select slot_name from pg_replication_slots"):
                 self._close(me, name)
-            for peer in peers:
+            answering = self._answering(peers)
+            for peer in answering:
                 self._listen(peer)
-            for peer in peers:
+            for peer in answering:
                 self._merge(peer)
 
     def add_node(self, peer: control.Peer) -> None:
@@ -223,6 +224,20 @@ class Database(control.Node):
         connection = psycopg2.connect(self._address(peer))
         connection.autocommit = True
         return connection
+
+    def _answering(self, peers: Sequence[control.Peer]) -> list[control.Peer]:
+        """Those that answer; raises if none does. One that is down keeps nobody out: `tend` takes it up later."""
+        found, errors = [], []
+        for peer in peers:
+            try:
+                self._reach(peer).close()
+                found.append(peer)
+            except psycopg2.OperationalError as error:
+                print(f"db: {peer.name} does not answer: {error}", flush=True)
+                errors.append(error)
+        if errors and not found:
+            raise errors[0]
+        return found
 
     def _listen(self, peer: control.Peer) -> None:
         """Hear of what a node writes from now on; nothing is done where that works already."""
