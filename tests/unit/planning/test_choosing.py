@@ -47,6 +47,14 @@ def test_the_smallest_platform_gets_all_that_it_needs_and_keeps_it() -> None:
     assert (stored(made, "other")["web"]["subnet"], stored(made, "other")["web"]["vlan"]) == ("172.16.1.0/24", 3)
 
 
+def test_a_network_that_was_to_go_after_an_update_keeps_what_it_has_when_it_is_named_again() -> None:
+    made, first = world(), platform({"app": {"image": "demo:1"}, "old": {"image": "demo:1"}})
+    made.wish(apply_platform(first))
+    had = stored(made, "shop")
+    made.wish(apply_platform(platform({"app": {"image": "demo:1", "command": ["other"]}})))
+    assert completed(first, made.state)["networks"] == had
+
+
 def test_what_a_document_says_is_left_free_for_it() -> None:
     made = world()
     made.wish(apply_platform(platform({"a": {"image": "demo:1"}, "b": network(1, subnet="172.16.0.0/16", vlan=2)})))
