@@ -81,6 +81,8 @@ class Leadership:
         # After a start everybody needs a moment to connect again; the leader goes on by itself meanwhile.
         self._usable_at = self._clock() + limits.start_grace - limits.leader_wait
         self._present_at: dict[str, float] = {}
+        self._lost: dict[str, str] = {}
+        """By host, the reason with which `do_without` has last aborted a transaction."""
         self._awaited: dict[tuple[str, str], float] = {}  # since when a decided transaction waits for somebody
         self._started = self._usable_at
 
@@ -131,6 +133,10 @@ class Leadership:
     def was_in_the_way(self, record: TxRecord) -> bool:
         """Tell whether an aborted transaction had a controller that is away or behind now."""
         return any(is_controller(name) and name not in self._in_step() for name in record.participants)
+
+    def lost_in(self, record: TxRecord) -> dict[str, str]:
+        """The hosts for whose loss a transaction was aborted, each with the reason."""
+        return {name: why for name, why in self._lost.items() if name in record.participants and why == record.reason}
 
     async def over(self, record: TxRecord) -> bool:
         """Wait until nothing of a transaction is left that a second one would meet, at most `leader_timeout`."""
@@ -363,6 +369,7 @@ class Leadership:
             for name in hosts.keys() & set(self._hub.awaited(record.id)):
                 freed.add(record.id)
                 if record.state == "preparing":
+                    self._lost[name] = hosts[name]
                     self._hub.abort(record.id, hosts[name])
                 else:
                     await self._let_go(record.id, name, hosts[name])

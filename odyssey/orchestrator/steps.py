@@ -105,6 +105,8 @@ class StepRunner:
                 self._hub.announce("task.failed", {**event["data"], "reason": "its task failed"})
         state = "finished" if ended.finished and ended.state == "committed" else ended.state
         progress({"kind": "tx", **told, "state": state, "reason": ended.reason})
+        if not own:  # what odysseyd wants itself is decided anew
+            avoid.update(self._leadership.lost_in(ended))
         return Outcome(ended, avoid if ended.state == "aborted" else {}, refused=bool(refusals))
 
     async def may_succeed(self, record: TxRecord) -> bool:

@@ -5,13 +5,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from odyssey.deciding.outlook import Outlook
+from odyssey.orchestrator.decider import Decider
 from rdmp.rpc import RpcError
 from tests.integration.orchestra import HOSTS, IMAGE, INVENTORY, Orchestra, Recorder
 from tests.unit.planning.worlds import network, opening, platform
@@ -89,6 +91,21 @@ async def test_a_host_that_goes_away_in_the_middle_is_left_out(orchestra: Orches
     await orchestra.leave("h1")
     assert (await call)["state"] == "done"
     assert sorted(await hosts(orchestra)) == ["shop-app-1", "shop-app-2", "shop-app-3"]
+    assert set((await hosts(orchestra)).values()) == {"h2", "h3"}
+
+
+async def test_so_is_one_that_is_known_to_be_lost_before_its_vote_is_missed(
+    orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await apply(orchestra, 0)
+    lost, look = orchestra.members["h1"], Decider.look
+    lost.gates["prepare"] = asyncio.Event()
+
+    async def without_power(decider: Decider) -> Outlook:
+        return replace(await look(decider), lost={"h1": "host h1 is lost"} if lost.reached.is_set() else {})
+
+    monkeypatch.setattr(Decider, "look", without_power)
+    assert (await orchestra.serve("scaleNetwork", "up", scale(3)))["state"] == "done"
     assert set((await hosts(orchestra)).values()) == {"h2", "h3"}
 
 
