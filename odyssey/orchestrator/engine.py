@@ -255,8 +255,8 @@ class Engine:
         call_id = work.call.id
         try:
             goal, planned, before = await self._begin(work)
-            work.wish = replace(work.wish, goal=lambda _: goal)
-            work.call = replace(work.call, state="running", goal=goal.to_json())
+            work.fix(goal)
+            work.call = replace(work.call, state="running")
             if not (planned.steps and isinstance(planned.steps[0], TransactionStep)):  # else it is stored with that
                 work.call = await self._calls.save(work.call)
             return await self._carry_out(work, goal, planned, before)
@@ -367,7 +367,7 @@ class Engine:
         try:
             snapshot = await self._snapshot(work)
             work.require_index(snapshot.index)
-            goal = work.wish.goal(snapshot)
+            goal = work.goal(snapshot)
             left = {host: why for host, why in goal.gives_up().items() if host not in snapshot.present}
             if left and not asked.get("dryRun"):
                 await self._runner.do_without(left)

@@ -8,10 +8,12 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.calls import Call
 from odyssey.orchestrator.steps import Outcome
+from odyssey.planning.goals import Goal
 from odyssey.planning.steps import Plan
-from odyssey.services import Wish
+from odyssey.services import Wish, handle
 from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
 
@@ -67,6 +69,18 @@ class Work:
     def confined(self) -> bool:
         """Whether the caller may do this on some platforms alone: only a role for all covers the one without a name."""
         return not self.may_hear_of("")
+
+    def fix(self, goal: Goal) -> None:
+        """Make `goal` what the call wants from now on; it is stored with the next transaction at the latest."""
+        self.wish, self.call = replace(self.wish, goal=lambda _: goal), replace(self.call, goal=goal.to_json())
+
+    def goal(self, snapshot: Snapshot) -> Goal:
+        """What to plan for. A stale goal is made anew, unless the caller insists on a plan. Raises PlanRefused."""
+        goal = self.wish.goal(snapshot)
+        bound = self.own or self.undoing or self.options.get("index") is not None or "digest" in self.options
+        if self.call.goal is not None and not bound and goal.is_stale(snapshot):
+            self.fix(goal := handle(self.call.request).goal(snapshot))
+        return goal
 
     def require_index(self, index: int) -> None:
         """Raise RpcError if the call has not begun, and was planned at another index."""

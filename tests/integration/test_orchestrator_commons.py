@@ -132,3 +132,15 @@ async def test_a_chosen_vlan_is_kept_while_the_next_plan_waits(world: World, mon
     await world.engine.locks.release("somebody")
     await shop
     assert blog["networks"]["app"]["vlan"] != world.view.documents["platform/shop"]["networks"]["app"]["vlan"]
+
+
+async def test_a_vlan_that_was_chosen_and_is_taken_by_now_is_chosen_anew(world: World) -> None:
+    shop, blog = network(1), network(3)
+    del shop["vlan"], blog["vlan"]
+    world.runner.fate = lambda _: "aborted"
+    await world.call("addPlatform", "late", {"document": platform({"app": shop})})
+    world.runner.fate = lambda _: "done"
+    await world.apply(platform({"app": blog}, "blog"))
+    await world.apply(platform({"app": shop}), "late")
+    call = await world.calls.find("late")
+    assert call and call.goal and call.goal["document"] == world.view.state().platforms["shop"].document

@@ -48,6 +48,10 @@ class Goal(ABC):
         """Whether its plan needs the `holdings` that `snapshot` lacks."""
         return self.places
 
+    def is_stale(self, snapshot: Snapshot) -> bool:
+        """Whether it cannot be reached as it was fixed, and its wish may be made absolute once more without harm."""
+        return False
+
     def undone(self, before: Snapshot) -> Goal | None:
         """The goal that restores what this one began to change from `before`; None where nothing can lead back."""
         return None

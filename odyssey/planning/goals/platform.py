@@ -98,6 +98,10 @@ class ApplyGoal(Goal):
             builder.wait(WatchStep(watched))
         return locks.difference(map(network_document, filter(builder.untouched, aside)))
 
+    def is_stale(self, snapshot: Snapshot) -> bool:
+        """Others may have taken the subnets and VLANs that were chosen; those that are stored would be kept."""
+        return bool(platform_faults(Platform.parse(self.document), snapshot))
+
     def undone(self, before: Snapshot) -> Goal:
         return _restored(self.platform, before, self.document["networks"].keys() - self.counts.keys())
 
