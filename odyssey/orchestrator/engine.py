@@ -383,7 +383,7 @@ class Engine:
             goal, planned, snapshot = await self._plan(work)
             if (work.undoing and not work.outdated) or self.locks.take(planned.locks, work.call.id):
                 work.placements, work.outdated, work.overtaken = planned.placements(), False, False
-                if tell and not work.undoing:
+                if tell:
                     work.tell({
                         "kind": "plan", "index": planned.index, "changes": planned.to_json()["changes"],
                         "notes": list(planned.notes),

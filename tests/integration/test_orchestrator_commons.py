@@ -14,6 +14,9 @@ import pytest
 from odyssey.model.holdings import Holdings
 from odyssey.model.naming import NETCONF
 from odyssey.planning.choosing import completed
+
+
+from odyssey.orchestrator.work import Work
 from odyssey.planning.netconf import device_documents
 from odyssey.state.sqlite import SqliteStore
 from rdmp.rpc import RpcError
@@ -144,3 +147,12 @@ async def test_a_vlan_that_was_chosen_and_is_taken_by_now_is_chosen_anew(world: 
     await world.apply(platform({"app": shop}), "late")
     call = await world.calls.find("late")
     assert call and call.goal and call.goal["document"] == world.view.state().platforms["shop"].document
+
+
+async def test_an_undo_tells_its_own_steps(world: World) -> None:
+    works: list[Work] = []
+    world.engine.on_start.append(works.append)
+    world.runner.fate = lambda title: "aborted" if title == "start blog-app-1" else "done"
+    await world.call("addPlatform", "fails", {"document": BLOG})
+    plans = [one["steps"] for one in works[0].history if one["kind"] == "plan"]
+    assert plans[-1] == [{"step": 1, "title": "remove platform blog"}]
