@@ -249,6 +249,8 @@ def require_done(answer: Mapping[str, Any]) -> None:
     advice = f"Committed and kept: {', '.join(kept)}." if kept else "Nothing was changed."
     if error.get("undone"):
         advice = "What was committed before is undone."
+    elif (error.get("undo") or {}).get("code") == "halfway":
+        advice += f" Nothing is undone: {error['undo']['message']}. To go back, apply or ask for what you had."
     elif error.get("undo"):
         advice += " It could not be undone yet, so nodes may be down: odysseyctl status tells what they wait for."
     if error.get("code") == "undone":

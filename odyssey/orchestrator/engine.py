@@ -28,7 +28,7 @@ from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.shares import require_room
 from odyssey.orchestrator.steps import Outcome, StepRunner
-from odyssey.orchestrator.work import OUTDATED, End, Listener, MayHearOf, Work
+from odyssey.orchestrator.work import HALFWAY, OUTDATED, End, Listener, MayHearOf, Work
 from odyssey.planning.goals import CloseGoal, Goal, RetireGoal, plan
 from odyssey.planning.participants import expected
 from odyssey.planning.steps import (
@@ -292,7 +292,7 @@ class Engine:
             await self._calls.end(replace(call, by=work.call.by), "failed", answer)
 
     async def _carry_out(self, work: Work, goal: Goal, planned: Plan, before: Snapshot) -> Mapping[str, Any]:
-        end = End()
+        end, halfway = End(), work.has_changed(self._view)
         if (ahead := planned.ahead()) is not None:  # repairs go on meanwhile, so the rest is planned anew
             work.placements = {}
             await self.locks.release(work.call.id, ahead.locks)
@@ -303,9 +303,10 @@ class Engine:
         if end.state == "done":
             planned, end = await self._reach(work, planned)
         error = end.error
-        atomic = work.options.get("atomic")
-        if end.state == "failed" and not end.final and (atomic or goal.leaves_a_shell(before, self._view.documents)):
-            undone = await self._undo(work, goal.undone(before))
+        failed = end.state == "failed" and not end.final
+        shell = failed and goal.leaves_a_shell(before, self._view.documents)
+        if shell or (failed and work.options.get("atomic")):
+            undone = HALFWAY if halfway and not shell else await self._undo(work, goal.undone(before))
             error = {**(error or {}), "undone": undone is None, "undo": undone}
         answer = work.answer(self._view, planned, end.state, error)
         await self._calls.end(work.call, end.state, answer)

@@ -82,6 +82,14 @@ class Work:
             self.fix(goal := handle(self.call.request).goal(snapshot))
         return goal
 
+    def has_changed(self, view: StateView) -> bool:
+        """Whether the call has committed something that was not undone."""
+        answer = self.call.answer or {}
+        earlier = answer.get("transactions", [])
+        undone = {one["id"] for one in earlier if answer.get("error", {}).get("undone")}
+        known = (*earlier, *view.summaries(self.call.transactions))
+        return any(one["state"] == "committed" and one["id"] not in undone for one in known)
+
     def require_index(self, index: int) -> None:
         """Raise RpcError if the call has not begun, and was planned at another index."""
         if self.call.goal is None and (seen := self.options.get("index")) not in (None, index):
@@ -184,3 +192,5 @@ class End:
 
 OUTDATED = End("failed", {"code": "refused", "message": "the cluster was changed meanwhile"})
 """The rest has to be planned anew; the call fails only if that is refused."""
+HALFWAY = {"code": "halfway", "message": "it was taken up halfway, and what was there before it is not known any more"}
+"""Why an atomic call is not undone."""

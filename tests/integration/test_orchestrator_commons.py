@@ -156,3 +156,11 @@ async def test_an_undo_tells_its_own_steps(world: World) -> None:
     await world.call("addPlatform", "fails", {"document": BLOG})
     plans = [one["steps"] for one in works[0].history if one["kind"] == "plan"]
     assert plans[-1] == [{"step": 1, "title": "remove platform blog"}]
+
+
+async def test_a_call_that_was_taken_up_halfway_does_not_pretend_to_lead_back(world: World) -> None:
+    await world.apply(platform({"app": network(1)}))
+    world.runner.fate = lambda title: "aborted" if title == "remove platform shop" else "done"
+    ends = [await world.call("removePlatform", "rm", {"platform": "shop"}, atomic=turn != 2) for turn in range(4)]
+    assert [one["error"].get("undone") for one in ends] == [True, True, None, False]
+    assert ends[-1]["error"]["undo"]["code"] == "halfway"
