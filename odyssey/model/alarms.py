@@ -66,7 +66,7 @@ def alarms_of_platform(sight: Sight, platform: str) -> tuple[Alarm, ...]:
     """What is wrong with the nodes of one platform, for somebody who may see no more than that."""
     own = [node for node in sight.nodes if node["platform"] == platform]
     found = (*_needed_elsewhere(sight, platform), *_network_alarms(sight, own, platform), *_left_open(sight, platform))
-    return worst_first(found)
+    return worst_first((*found, *_rollouts(sight, f"rollout/{platform}/")))
 
 
 def _needed_elsewhere(sight: Sight, platform: str) -> Iterator[Alarm]:
@@ -366,10 +366,10 @@ def _blind(sight: Sight, key: str) -> Iterator[Alarm]:
         yield Alarm(Severity.MINOR, f"scaling/{key}", text, f"odysseyctl explain {key} shows each rule and value")
 
 
-def _rollouts(sight: Sight) -> Iterator[Alarm]:
+def _rollouts(sight: Sight, prefix: str = "rollout/") -> Iterator[Alarm]:
     """Networks whose nodes are not what was wished for, until somebody decides."""
     for document, rollout in sorted(sight.documents.items()):
-        if not document.startswith("rollout/") or rollout["state"] not in (PAUSED, FAILED):
+        if not document.startswith(prefix) or rollout["state"] not in (PAUSED, FAILED):
             continue
         key, why = document.removeprefix("rollout/"), shortened(in_short(rollout["reason"]))
         if rollout["state"] == PAUSED:

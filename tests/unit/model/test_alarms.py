@@ -121,6 +121,8 @@ def test_a_rollout_that_waits_for_a_person_is_told() -> None:
     failed = one(sight(documents={**documents(), "rollout/shop/app": {**rollout, "state": "failed"}}))
     assert failed.text == "revision 2 of shop/app was undone: No such file (exit code 1)"
     assert failed.severity is Severity.MINOR
+    seen = sight(documents={**documents(), "rollout/shop/app": {**rollout, "state": "paused"}})
+    assert (alarms_of_platform(seen, "shop"), alarms_of_platform(seen, "sho")) == ((paused,), ())
     assert alarms_of(sight(documents={**documents(), "rollout/shop/app": {**rollout, "state": "running"}})) == ()
 
 
