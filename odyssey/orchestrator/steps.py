@@ -85,6 +85,7 @@ class StepRunner:
         progress({"kind": "tx", **told, "state": "preparing", "participants": waiting})
         avoid: dict[str, str] = {}
         refusals: list[str] = []
+        ended: TxRecord | None = None
         loop = asyncio.get_running_loop()
         stale = loop.time() + STALE_SECONDS
 
@@ -94,7 +95,8 @@ class StepRunner:
             self._naming.hear(news, record)
             avoid.update(_in_the_way(news, record))
             refusals.extend(_tried(news))
-            _tell(news, told, progress)
+            if ended is None:  # later, its number may be that of a step of another plan
+                _tell(news, told, progress)
 
         with self._leadership.beginning(record):
             ended = await self._hub.execute(record, hear, step.grace)
