@@ -13,10 +13,8 @@ import pytest
 
 from odyssey.model.holdings import Holdings
 from odyssey.model.naming import NETCONF
-from odyssey.planning.choosing import completed
-
-
 from odyssey.orchestrator.work import Work
+from odyssey.planning.choosing import completed
 from odyssey.planning.netconf import device_documents
 from odyssey.state.sqlite import SqliteStore
 from rdmp.rpc import RpcError
