@@ -40,7 +40,7 @@ YOUNG_SECONDS = 3600.0
 LOADING = 2
 """How often an image has to fit on the disk while it is loaded: the engine unpacks a copy."""
 _ID = re.compile(r"sha256:[0-9a-f]{64}")
-_NOT_LET_IN = re.compile(r"no basic auth credentials|unauthorized|docker login")
+_NOT_LET_IN = re.compile(r"no basic auth credentials|unauthorized|docker login", re.IGNORECASE)
 
 _log = logging.getLogger(__name__)
 
@@ -65,7 +65,8 @@ class Stored:
     @property
     def names(self) -> list[str]:
         """What people know it by: its tags, else the digest by which it was pulled."""
-        return [name for name in self.references if not name.startswith(f"{KEPT}:")] or list(self.digests)
+        tags = [name for name in self.references if not name.startswith(f"{KEPT}:")]
+        return tags or [name for name in self.digests if not name.startswith(f"{KEPT}@")]
 
     def is_among(self, kept: frozenset[str]) -> bool:
         """Whether one of these ids and references means it."""

@@ -303,7 +303,7 @@ async def test_a_registry_is_asked_with_the_password_of_its_secret(stores: tuple
             if works:
                 assert (await lacks.ask("image_fetch", reference=reference, login=login))["image"] == has.identity(WEB)
             else:
-                with pytest.raises(NodeError, match="unauthorized"):
+                with pytest.raises(NodeError, match="was not let in"):
                     await lacks.ask("image_fetch", reference=reference, login=login)
 
 

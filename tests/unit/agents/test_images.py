@@ -17,4 +17,9 @@ def test_an_image_that_was_pulled_by_digest_is_known_and_kept_by_it() -> None:
 def test_a_pull_that_is_not_let_in_tells_where_the_password_goes() -> None:
     assert '"registries"' in str(login_advice("no basic auth credentials", None))
     assert "secret set _cluster/r " in str(login_advice("unauthorized: who?", {"user": "u", "secret": "r"}))
+    assert login_advice("unexpected status from HEAD request: 401 Unauthorized", None)
     assert login_advice("manifest unknown", None) is None
+
+
+def test_the_digest_that_containerd_adds_to_our_own_name_is_not_shown() -> None:
+    assert Stored("sha256:a", ("odyssey-kept:a",), 1, 1, ("odyssey-kept@sha256:a",)).names == []
