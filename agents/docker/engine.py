@@ -262,7 +262,10 @@ class DockerEngine:
             for message in _translated(lambda: client.load_image(chunks), "load an image"):
                 if "error" in message:
                     raise DockerError(f"cannot load an image: {message['error']}")
-                if (said := _LOADED.match(str(message.get("stream", "")))) is not None:
+                text = str(message.get("stream", "")).strip()
+                if text.startswith("Error unpacking image"):  # Docker 28 with containerd does not call it an error
+                    raise DockerError(f"cannot load an image: {text}")
+                if (said := _LOADED.match(text)) is not None:
                     yield said[1]
         except (requests.exceptions.RequestException, docker.errors.DockerException, OSError) as error:
             raise DockerError(f"cannot load an image: {_cause(error)}") from error

@@ -175,6 +175,9 @@ class Images:
                 reasons.append(error)
             except DockerError as error:
                 reasons.append(Unavailable(f"{source.host}: {error}"))
+                # containerd keeps an image that it could not unpack, which would pass for a whole one from now on.
+                with contextlib.suppress(DockerError):
+                    await self._engine.run(f"remove image {image[:19]}", lambda client: client.remove_image(image))
         text = f"image {image[:19]} could not be had: {'; '.join(map(str, reasons))}"
         if any(reason.busy for reason in reasons):
             raise RpcError("busy", text)

@@ -1,9 +1,17 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Images that come from a registry."""
+"""Images that come from a registry or another host."""
 
 from __future__ import annotations
 
-from agents.docker.images import Stored, login_advice
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from docker.errors import NotFound
+
+from agents.docker.engine import DockerEngine
+from agents.docker.images import Images, Stored, login_advice
+from agents.driver import NodeError
 
 
 def test_an_image_that_was_pulled_by_digest_is_known_and_kept_by_it() -> None:
@@ -23,3 +31,16 @@ def test_a_pull_that_is_not_let_in_tells_where_the_password_goes() -> None:
 
 def test_the_digest_that_containerd_adds_to_our_own_name_is_not_shown() -> None:
     assert Stored("sha256:a", ("odyssey-kept:a",), 1, 1, ("odyssey-kept@sha256:a",)).names == []
+
+
+async def test_an_image_that_was_not_unpacked_does_not_stay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    engine, client, image = DockerEngine(""), Mock(), "sha256:" + "a" * 64
+    monkeypatch.setattr(engine, "new_client", lambda *_: client)
+    client.inspect_image.side_effect = [NotFound("", Mock(status_code=404), "none"), {"Id": image}, {"Id": image}]
+    client.load_image.return_value = [{"stream": f"Loaded image ID: {image}"}, {"stream": "Error unpacking image a"}]
+    exchange = Mock(receive=AsyncMock(side_effect=lambda *_: list(engine.load((), 1))))
+    asked = {"image": image, "sources": [{"host": "h1", "address": "127.0.0.1:1"}]}
+    with pytest.raises(NodeError, match="h1: cannot load an image: Error unpacking"):
+        await Images(engine, Mock(), exchange, Mock(), tmp_path).call("image_fetch", asked, AsyncMock())
+    client.remove_image.assert_called_once_with(image)
+    engine.close()
