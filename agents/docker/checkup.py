@@ -19,6 +19,7 @@ from rdmp.checkup import Finding, of_disk
 ANSWER_SECONDS = 3.0
 """How long the engine may take: who asks waits five."""
 _MACVLAN = "link add p0 type veth peer name p1\nlink add link p0 name m0 type macvlan mode vepa\n"
+_CONTAINERD = ["driver-type", "io.containerd.snapshotter.v1"]
 _RESTORE = (
     'set "live-restore": true in /etc/docker/daemon.json, then: systemctl reload docker;'
     " dockerd must not have --live-restore=false as an option"
@@ -37,6 +38,12 @@ async def look(engine: DockerEngine, *, tagged: bool = False) -> tuple[list[Find
         text = hangs or (f"Docker does not run at {engine.url}" if error.unreachable else str(error))
         info, found = {}, [Finding("fault", "Docker", text, "systemctl restart docker; journalctl -u docker")]
     return [*found, *await asyncio.to_thread(lambda: list(_of_programs())), *await of_kernel], info
+
+
+def facts(info: Mapping[str, Any]) -> dict[str, Any]:
+    """What odysseyd compares with the inventory and with other hosts."""
+    store = "containerd" if _CONTAINERD in (info.get("DriverStatus") or ()) else "classic"
+    return {"cpus": info["NCPU"], "memoryMiB": info["MemTotal"] >> 20, "imageStore": store}
 
 
 def _of_engine(info: Mapping[str, Any]) -> Iterator[Finding]:

@@ -419,8 +419,8 @@ class DockerDriver(HostDriver):
     @as_node_errors
     async def checkup(self, *, tagged: bool) -> Mapping[str, Any]:
         findings, info = await checkup.look(self._engine, tagged=tagged)
-        size = {"cpus": info["NCPU"], "memoryMiB": info["MemTotal"] >> 20} if info else {}
-        return {"findings": [one.to_json() for one in findings], "addresses": await host_addresses(), **size}
+        facts = checkup.facts(info) if info else {}
+        return {"findings": [one.to_json() for one in findings], "addresses": await host_addresses(), **facts}
 
     def events(self) -> AsyncGenerator[NodeEvent, None]:
         return EventStream(self._engine, self._owner).events()

@@ -170,7 +170,8 @@ class Images:
                 await self._exchange.receive(source, f"/{KIND}/{image}", self._load, tell)
                 if await self._engine.image(image) is not None:
                     return
-                reasons.append(Unavailable(f"{source.host} sent another image"))
+                why = "sent another image, or its Docker has another image store (odysseyctl doctor tells)"
+                reasons.append(Unavailable(f"{source.host} {why}"))
             except Unavailable as error:
                 reasons.append(error)
             except DockerError as error:

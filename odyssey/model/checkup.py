@@ -80,6 +80,19 @@ def _of_cluster(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> It
         yield Finding("warning", "refused", text, "if that is a switch, mend this (docs/hardware.md)")
     if count := sum(alarm.subject.startswith(_OF_PLATFORMS) for alarm in alarms):
         yield Finding("warning", "platforms", f"platforms have {plural(count, 'alarm')}", "odysseyctl status")
+    yield from _of_image_stores(examined.hosts)
+
+
+def _of_image_stores(hosts: Mapping[str, Told]) -> Iterator[Finding]:
+    """The two stores of Docker give one image different ids."""
+    stores: dict[str, list[str]] = {}
+    for name, told in sorted(hosts.items()):
+        if not isinstance(told, Silence) and "imageStore" in told:
+            stores.setdefault(told["imageStore"], []).append(name)
+    if len(stores) > 1:
+        which = "; ".join(f"{store} on {named(names)}" for store, names in sorted(stores.items()))
+        text = f"images cannot pass between hosts whose Docker has different image stores: {which}"
+        yield Finding("fault", "image store", text, 'give all hosts the same one (docs/install.md, "Which Docker")')
 
 
 def _of_member(sight: Sight, name: str, release: str) -> Iterator[Finding]:

@@ -174,7 +174,8 @@ class Images:
         image, *others = set(got.values())
         if others:
             said = ", ".join(f"{host} got {its}" for host, its in got.items())
-            raise RpcError("failed", f"{said}; no name has changed. Repeat it, or say with --host whom you trust")
+            remedy = "Repeat it, or say with --host whom you trust; odysseyctl doctor tells if image stores differ"
+            raise RpcError("failed", f"{said}; no name has changed. {remedy}")
         await keep({familiar(reference): image})
         await self._name(image, reference, self._questions.agents())
         for host in got:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from agents.docker.checkup import facts
 from controller.intent.fabric import SwitchPort
 from odyssey.model.alarms import alarms_of
 from odyssey.model.checkup import Examined, findings_of
@@ -154,3 +155,12 @@ def test_alarms_of_platforms_are_only_counted() -> None:
     seen = cluster()
     agents = {**seen.agents, "h3": {**observed("h3", shop_db_1={"state": "exited"}), "nics": {}}}
     assert told(replace(seen, agents=agents)) == "warning cluster: platforms have 1 alarm -> odysseyctl status"
+
+
+def test_all_hosts_need_the_same_image_store() -> None:
+    old, new = (
+        WELL | facts({"NCPU": 8, "MemTotal": 1 << 32, "DriverStatus": status})
+        for status in (None, [["driver-type", "io.containerd.snapshotter.v1"]])
+    )
+    assert wrong(cluster(), Examined("1.0.0", {"h1": new, "h2": new, "h3": WELL})) == []
+    assert "classic on h2; containerd on h1" in told(cluster(), Examined("1.0.0", {"h1": new, "h2": old, "h3": WELL}))
