@@ -267,5 +267,8 @@ def _confirmed(host: str, names: Mapping[str, Sequence[str]], loaded: Iterable[M
         if told.get(name) not in allowed.get(name, ()):
             has = " or ".join(sorted(allowed.get(name, ()))) or "no such name"
             text = f"{host} says that {name} is {told.get(name, 'not in the file')}, and the file says {has}"
-            raise RpcError("failed", f"{text}; no name has changed. Load it with --host on another one")
+            remedy = "Load it with --host on another one"
+            if name in told and len(allowed.get(name, ())) == 1:  # no manifest in it: containerd makes one up
+                remedy += f"; if {host} keeps images in containerd, save the file with Docker 25 or later"
+            raise RpcError("failed", f"{text}; no name has changed. {remedy}")
     return told

@@ -212,9 +212,10 @@ async def test_a_host_is_believed_only_in_what_the_loaded_file_says(
         return (await orchestra.ask("state.get", prefix="image/"))["documents"]
 
     monkeypatch.setattr(member, "call", loading)
-    for told in ({"demo:1": other}, {"demo:1": IMAGE, "bank:1": IMAGE}, {}):  # noqa: B007
-        with pytest.raises(RpcError, match="h1 says that"):
+    for told in ({"demo:1": other}, {"demo:1": IMAGE, "bank:1": IMAGE}, {}):
+        with pytest.raises(RpcError, match="h1 says that") as refused:
             await load()
+        assert ("Docker 25 or later" in refused.value.message) == (other in told.values())
         assert not await stored()
     told = {"demo:1": IMAGE}
     await load()
