@@ -14,9 +14,6 @@ import requests
 
 from lab.shell import LabError
 
-API_VERSION = "1.41"
-"""Named, because to ask an engine for its version would take a call."""
-
 PING_TIMEOUT, CALL_TIMEOUT = 2.0, 300.0
 """Seconds without a byte after which a call is given up; images take their time."""
 
@@ -71,7 +68,7 @@ class EngineApi:
         part = tar.with_suffix(".part")
         with self._client() as client, part.open("wb") as target:
             # docker-py has a call for one image only, but is a session of requests.
-            url, names = f"{client.base_url}/v{API_VERSION}/images/get", {"names": references}
+            url, names = f"{client.base_url}/v{client.api_version}/images/get", {"names": references}
             with client.get(url, params=names, stream=True, timeout=CALL_TIMEOUT) as response:
                 try:
                     response.raise_for_status()
@@ -106,10 +103,8 @@ class EngineApi:
     @contextmanager
     def _client(self, timeout: float = CALL_TIMEOUT) -> Iterator[Any]:
         """A connection for one piece of work, since engines come and go."""
-        client = docker.APIClient(f"unix://{self.path}", API_VERSION, timeout)
         try:
-            yield client
+            with docker.APIClient(f"unix://{self.path}", "auto", timeout) as client:
+                yield client
         except (docker.errors.DockerException, requests.RequestException, OSError) as error:
             raise LabError(f"{self.path}: {error}") from error
-        finally:
-            client.close()

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
 """What really is there, asked without Odyssey: containers from the Docker engines, flow entries from the switches.
 
-The Docker API is spoken directly (API 1.41), so that no part under test reports about itself.
+The Docker API is spoken directly (in the engine's own version), so that no part under test reports about itself.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-API = "/v1.41"
 TIMEOUT = 10.0  # s for one question
 
 COOKIE_ODYSSEY = 0x0D
@@ -91,7 +90,7 @@ def ask_engine(engine: Path, path: str) -> Any:
     """GET from the engine that listens on this Unix socket. Raises `ObserveError`."""
     connection = _UnixConnection(engine)
     try:
-        connection.request("GET", API + path)
+        connection.request("GET", path)
         answer = connection.getresponse()
         body = answer.read()
     except (OSError, http.client.HTTPException) as error:

@@ -16,11 +16,14 @@ from lab.engineapi import EngineApi
 
 
 class _Refusing(BaseHTTPRequestHandler):
-    """An engine that has no image."""
+    """An engine that has no image, and speaks only a late version of the API."""
 
     def do_GET(self) -> None:
-        body = b'{"message": "reference does not exist: shop-db:1"}'
-        self.send_response(404)
+        status, body = {
+            "version": (200, b'{"ApiVersion": "1.52"}'),
+            "v1.52": (404, b'{"message": "reference does not exist: shop-db:1"}'),
+        }.get(self.path.split("/")[1], (400, b'{"message": "client version is too old"}'))
+        self.send_response(status)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
