@@ -305,6 +305,12 @@ class DockerEngine:
             )
 
 
+def require_whole(name: str, image: Mapping[str, Any]) -> None:
+    """Raises DockerError where containerd lacks parts of an image: Docker 28 then hides its volumes and its check."""
+    if image.get("RootFS") == {}:
+        raise DockerError(f'containerd has only parts of image {name}; see "Which Docker" in docs/install.md')
+
+
 def _pull(client: Any, reference: str, limit: float, login: Login | None) -> None:
     """Pull with a time limit: docker-py's own `pull` waits for ever for a registry that says nothing."""
     repository, tag = docker.utils.parse_repository_tag(reference)

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from agents.docker.containers import SANDBOX_IMAGE, WORKLOAD, Listed, Owner
-from agents.docker.engine import DockerEngine, DockerError, Login
+from agents.docker.engine import DockerEngine, DockerError, Login, require_whole
 from agents.docker.nameless import nameless
 from agents.docker.uploads import Uploads
 from agents.driver import NodeError
@@ -168,7 +168,8 @@ class Images:
         for source in sources:
             try:
                 await self._exchange.receive(source, f"/{KIND}/{image}", self._load, tell)
-                if await self._engine.image(image) is not None:
+                if (found := await self._engine.image(image)) is not None:
+                    require_whole(image[:19], found)
                     return
                 why = "sent another image, or its Docker has another image store (odysseyctl doctor tells)"
                 reasons.append(Unavailable(f"{source.host} {why}"))
@@ -212,13 +213,24 @@ class Images:
             if (advice := login_advice(str(error), login)) is None:
                 raise
             raise NodeError(f"{error}; {advice}") from error
+        found = await self._engine.image(reference)
+        try:
+            require_whole(reference, found or {})
+        except DockerError:  # then another host pulls it
+            await self._untag(reference)
+            raise
 
     async def _pull_anew(self, reference: str, login: Mapping[str, str] | None, tell: Tell) -> str:
         """Get what the registry has under a tag now, and return its id. What the tag means here, odysseyd says."""
         async with self._locks.setdefault(reference, asyncio.Lock()):
             if (before := await self._engine.image(reference)) is not None:
                 await self._keep(before["Id"])
-            await self._pull(reference, login, tell)
+            try:
+                await self._pull(reference, login, tell)
+            except DockerError:
+                if before is not None:
+                    await self._tag(before["Id"], reference)
+                raise
             image = str((await self._arrived(reference, {}))["image"])
             await self._keep(image)
             await (self._untag(reference) if before is None else self._tag(before["Id"], reference))

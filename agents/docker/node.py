@@ -25,7 +25,7 @@ from agents.docker.containers import (
     sandbox_name,
     workload_config,
 )
-from agents.docker.engine import DockerEngine, DockerError
+from agents.docker.engine import DockerEngine, DockerError, require_whole
 from agents.docker.idle import idling
 from agents.docker.image import busybox
 from agents.docker.sandboxes import Sandboxes
@@ -338,6 +338,7 @@ class NodeContainers:
         labels = self._owner.labels(WORKLOAD, spec.node, tx)
         image = spec.image_id or spec.image
         found = await self._engine.image(image)
+        require_whole(spec.image, found or {})
         declared = declared_volumes(spec.node, found)
         # An agent of an earlier version left volumes to Docker, which named them by chance.
         declared |= {path: name for path, name in (volumes or {}).items() if path in declared}

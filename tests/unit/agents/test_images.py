@@ -44,3 +44,14 @@ async def test_an_image_that_was_not_unpacked_does_not_stay(tmp_path: Path, monk
         await Images(engine, Mock(), exchange, Mock(), tmp_path).call("image_fetch", asked, AsyncMock())
     client.remove_image.assert_called_once_with(image)
     engine.close()
+
+
+@pytest.mark.parametrize("asked", [{"reference": "r.org/a:1"}, {"image": "sha256:a"}])
+async def test_an_image_that_lacks_parts_does_not_stay(tmp_path: Path, asked: dict[str, str]) -> None:
+    engine, client = AsyncMock(), Mock()
+    engine.image.side_effect = [None, *[{"Id": "sha256:a", "RootFS": {}}] * 3]
+    engine.run.side_effect = lambda _, call: call(client)
+    images = Images(engine, Mock(), Mock(receive=AsyncMock()), Mock(), tmp_path)
+    with pytest.raises(NodeError, match="only parts of image"):
+        await images.call("image_fetch", {**asked, "sources": [{"host": "h1", "address": "127.0.0.1:1"}]}, AsyncMock())
+    client.remove_image.assert_called_once()
