@@ -19,6 +19,8 @@ from rdmp.checkup import Finding, of_disk
 ANSWER_SECONDS = 3.0
 """How long the engine may take: who asks waits five."""
 _MACVLAN = "link add p0 type veth peer name p1\nlink add link p0 name m0 type macvlan mode vepa\n"
+CONTAINERD_SINCE = 28
+"""The first Docker that was seen to keep an image in containerd whose name a load takes; 26.1 deletes it."""
 _CONTAINERD = ["driver-type", "io.containerd.snapshotter.v1"]
 _RESTORE = (
     'set "live-restore": true in /etc/docker/daemon.json, then: systemctl reload docker;'
@@ -42,12 +44,19 @@ async def look(engine: DockerEngine, *, tagged: bool = False) -> tuple[list[Find
 
 def facts(info: Mapping[str, Any]) -> dict[str, Any]:
     """What odysseyd compares with the inventory and with other hosts."""
-    store = "containerd" if _CONTAINERD in (info.get("DriverStatus") or ()) else "classic"
-    return {"cpus": info["NCPU"], "memoryMiB": info["MemTotal"] >> 20, "imageStore": store}
+    return {"cpus": info["NCPU"], "memoryMiB": info["MemTotal"] >> 20, "imageStore": _store(info)}
+
+
+def _store(info: Mapping[str, Any]) -> str:
+    return "containerd" if _CONTAINERD in (info.get("DriverStatus") or ()) else "classic"
 
 
 def _of_engine(info: Mapping[str, Any]) -> Iterator[Finding]:
     yield Finding("ok", "Docker", f"Docker {info['ServerVersion']} answers")
+    major = info["ServerVersion"].partition(".")[0]
+    if _store(info) == "containerd" and major.isdecimal() and int(major) < CONTAINERD_SINCE:
+        text = f"with the containerd image store, Docker before {CONTAINERD_SINCE} may lose images that nodes need"
+        yield Finding("fault", "image store", text, 'upgrade it, or see "Which Docker" in docs/install.md')
     if not info.get("LiveRestoreEnabled"):
         yield Finding("fault", "live-restore", "Docker ends its containers when it restarts: no node starts", _RESTORE)
     if info.get("InitCommit", {}).get("ID") == "N/A":

@@ -71,9 +71,14 @@ async def test_what_cannot_be_run_has_the_codes_of_a_shell(hub: Hub) -> None:
     assert await execute(hub, "nothing", terminal=True) == (
         [], {"code": 127, "why": 'exec: "nothing": executable file not found in $PATH'}
     )  # fmt: skip
-    assert await execute(hub, "/etc") == ([], {"code": 126, "why": 'exec: "/etc": permission denied'})
-    _, result = await execute(hub, "ls", user="nobody-here")
-    assert result == {"code": 126, "why": "unable to find user nobody-here: no matching entries in passwd file"}
+    whys = ('exec: "/etc": permission denied', 'exec: "/etc": is a directory: permission denied')  # by version of runc
+    assert await execute(hub, "/etc") in [([], {"code": 126, "why": why}) for why in whys]
+    unknown = "unable to find user nobody-here: no matching entries in passwd file"
+    try:
+        assert (await execute(hub, "ls", user="nobody-here"))[1] == {"code": 126, "why": unknown}
+    except RpcError as error:  # Docker 28 refuses before there is a command
+        if unknown not in error.message:
+            raise
     with pytest.raises(RpcError, match="shop-app-9 is not on this host"):
         await hub.stream("h1", "exec", {"node": "shop-app-9", "command": ["ls"]}).result()
 

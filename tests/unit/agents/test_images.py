@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from docker.errors import NotFound
 
+from agents.docker.checkup import _of_engine
 from agents.docker.engine import DockerEngine
 from agents.docker.images import Images, Stored, login_advice
 from agents.driver import NodeError
@@ -55,3 +56,11 @@ async def test_an_image_that_lacks_parts_does_not_stay(tmp_path: Path, asked: di
     with pytest.raises(NodeError, match="only parts of image"):
         await images.call("image_fetch", {**asked, "sources": [{"host": "h1", "address": "127.0.0.1:1"}]}, AsyncMock())
     client.remove_image.assert_called_once()
+
+
+@pytest.mark.parametrize(("version", "fault"), [("26.1.5+dfsg1", True), ("28.5.2", False), ("dev", False)])
+def test_containerd_needs_a_late_docker(version: str, fault: bool) -> None:
+    classic = {"ServerVersion": version, "DockerRootDir": "/"}
+    containerd = {**classic, "DriverStatus": [["driver-type", "io.containerd.snapshotter.v1"]]}
+    assert not any(one.check == "image store" for one in _of_engine(classic))
+    assert any(one.check == "image store" for one in _of_engine(containerd)) == fault
