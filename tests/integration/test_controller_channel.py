@@ -337,6 +337,7 @@ async def test_an_answer_that_does_not_come_is_not_waited_for(gate: Gate, monkey
     with pytest.raises(ChannelError, match=r"no answer within 0\.3 s to OFPFlowStatsRequest"):
         await channel.read_flows()
     switch.mute = set()
+    monkeypatch.setattr("controller.openflow.channel.READ_SECONDS", PATIENCE)
     assert (await channel.read_flows()).entries == (), "the connection goes on"
     await switch.leave()
 

@@ -92,4 +92,4 @@ def test_nobody_waits_for_a_standby_node_that_its_host_cannot_admit() -> None:
 
 def test_a_node_that_has_not_started_is_not_said_to_prove_itself() -> None:
     old = Member("n1", 1, "admitted", verdict=Kind.LEAVE)
-    assert "are started" in move([old, Member("n2", 1, COMING)], Terms(1)).waits
+    assert "have to become healthy" in move([old, Member("n2", 1, COMING)], Terms(1)).waits

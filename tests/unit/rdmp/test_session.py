@@ -260,14 +260,12 @@ async def test_a_ping_that_is_one_too_many_leaves_the_timer_that_ends_the_connec
 
 @pytest.mark.parametrize("answer", [{"result": {"n": 1}}, {"error": {"code": "failed", "message": "no"}}])
 async def test_an_answer_that_comes_in_the_moment_of_the_timeout_counts(answer: dict[str, Any]) -> None:
-    session, transport, _ = connected()
+    session, _, _ = connected()
     loop = asyncio.get_running_loop()
     calling = asyncio.create_task(session.call("ask", {}, 0.02))
-    while not transport.data:
-        await asyncio.sleep(0)
-    number = transport.take()[0]["id"]
-    # Both are due when the loop looks again, the answer first.
-    loop.call_later(0.01, session.data_received, encode(Reply(number, **answer).to_json(), LIMIT))
+    # Both are due when the loop looks again, the answer first: its timer is set before the call begins.
+    loop.call_later(0.01, session.data_received, encode(Reply("1", **answer).to_json(), LIMIT))
+    await asyncio.sleep(0)
     time.sleep(0.05)  # noqa: ASYNC251
     if "result" in answer:
         assert await calling == {"n": 1}
