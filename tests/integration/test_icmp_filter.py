@@ -3,10 +3,8 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import struct
-import subprocess
 from collections.abc import Iterator
 from ipaddress import ip_address
 
@@ -14,10 +12,10 @@ import pytest
 
 from agents.namespace import Namespace
 from agents.network import Network, run_program
+from tests.integration.unshared import unshared
 
 _NODE = """
 ip link set lo name fab0 up
-echo ready; cat
 """
 MTU = 1300
 
@@ -25,13 +23,7 @@ MTU = 1300
 @pytest.fixture
 def node() -> Iterator[Namespace]:
     """What it sends to itself arrives as from the fabric."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root")
-    command = ["unshare", "--net", "sh", "-ec", _NODE]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
-        assert holder.stdout is not None and holder.stdout.readline() == b"ready\n"
-        with Namespace(os.open(f"/proc/{holder.pid}/ns/net", os.O_RDONLY)) as namespace:
-            yield namespace
+    yield from unshared(_NODE)
 
 
 def too_big(address: str, quoted: int) -> bytes:

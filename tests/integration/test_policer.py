@@ -3,9 +3,7 @@
 
 from __future__ import annotations
 
-import os
 import socket
-import subprocess
 from collections.abc import Iterator
 
 import pytest
@@ -13,24 +11,18 @@ import pytest
 from agents.namespace import Namespace
 from agents.network import run_program
 from agents.policer import police
+from tests.integration.unshared import unshared
 
 _NODE = """
 ip link add fab0 type veth peer name switch; ip address add 192.0.2.1/24 dev fab0
 for link in lo switch fab0; do ip link set $link arp off up; done
-echo ready; cat
 """
 TRIES = 400
 
 
 @pytest.fixture
 def node() -> Iterator[Namespace]:
-    if os.geteuid() != 0:
-        pytest.skip("needs root")
-    command = ["unshare", "--net", "sh", "-ec", _NODE]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
-        assert holder.stdout is not None and holder.stdout.readline() == b"ready\n"
-        with Namespace(os.open(f"/proc/{holder.pid}/ns/net", os.O_RDONLY)) as namespace:
-            yield namespace
+    yield from unshared(_NODE)
 
 
 def dial(address: str = "192.0.2.2") -> None:
