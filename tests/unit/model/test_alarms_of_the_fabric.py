@@ -1,0 +1,133 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Alarms of switches, ports, cables and controllers."""
+
+from __future__ import annotations
+
+from controller.intent.fabric import SwitchPort
+from odyssey.model.alarm import Severity
+from odyssey.model.alarms import alarms_of
+from odyssey.model.sight import Silence
+from tests.unit.controller import samples
+from tests.unit.model.test_alarms import NOW, observed, one, sight
+
+
+def test_a_port_that_is_down_tells_what_its_host_has_left() -> None:
+    found = one(sight(fabric=samples.report(down=(SwitchPort("sw1", 2),))))
+    assert found.text == "port sw1:2 (host h2 eth0) is down: h2 goes on over sw2:2, and has no cable to spare"
+
+
+def test_a_trunk_is_down_once_and_a_border_is_cut() -> None:
+    trunk = one(sight(fabric=samples.report(down=(SwitchPort("sw1", 101), SwitchPort("sw2", 101)))))
+    assert trunk.text == "port sw1:101 (switch sw2 port 101) is down"
+    border = one(sight(fabric=samples.report(down=(SwitchPort("sw1", 201),))))
+    assert (border.severity, border.text.endswith("nothing passes this border")) == (Severity.CRITICAL, True)
+
+
+def test_a_switch_that_is_off_explains_its_cables() -> None:
+    off = samples.report(down=(SwitchPort("sw1", 101),), away=("sw2",)) | {"allowAbsentSwitches": True}
+    found = one(sight(fabric=off))
+    assert found.text == "sw2 is not connected to the controller, and its cables are dead"
+    assert (found.severity, "maintenance" in found.remedy) == (Severity.MAJOR, False)
+
+
+def test_a_switch_that_is_off_and_blocks_every_change_is_critical_and_told_with_the_way_out() -> None:
+    off = samples.report(down=(SwitchPort("sw1", 101),), away=("sw2",))
+    found = one(sight(fabric=off))
+    assert (found.severity, found.text.endswith("; nothing can be changed")) == (Severity.CRITICAL, True)
+    assert found.remedy.endswith("to go on without it: odysseyctl switch maintenance sw2 on --force")
+    both = alarms_of(sight(fabric=samples.report(away=("sw1", "sw2"))))
+    assert not any("maintenance" in alarm.remedy for alarm in both), "it is refused while the other one is away"
+
+
+def test_a_switch_that_was_refused_is_told_with_the_reason_and_does_not_hang() -> None:
+    fabric = samples.report(away=("sw1",))
+    fabric["switches"]["sw1"]["refused"] = "the certificate of odyssey://lab/switch/sw1 ended"
+    seen = sight(fabric=fabric)
+    assert "it was refused: the certificate of odyssey://lab/switch/sw1 ended" in one(seen).text and not seen.hung
+
+
+def test_a_port_that_a_switch_does_not_have_is_no_cable() -> None:
+    fabric = samples.report(down=(SwitchPort("sw1", 201),))
+    next(port for port in fabric["switches"]["sw1"]["ports"] if port["port"] == 201)["exists"] = False
+    found = one(sight(fabric=fabric))
+    assert "does not exist in the switch" in found.text and "in the inventory" in found.remedy
+
+
+def test_a_switch_that_hangs_is_named_as_the_cause_of_nodes_that_do_not_serve() -> None:
+    silent = {"healthy": False, "faults": ["no answer within 2 s"]}
+    told = observed("h1", shop_app_1=silent) | {"nics": {"eth0": {"mtu": 1500, "up": True, "carrier": True}}}
+    # The controller shuts a trunk that hears nothing.
+    shut = samples.report(down=(SwitchPort("sw2", 101),), away=("sw1",))
+    switch, node = alarms_of(sight(agents={**sight().agents, "h1": told}, fabric=shut))
+    assert switch.text.startswith("sw1 is not connected to the controller, though its cables have a carrier: it ")
+    assert node.remedy.startswith("the cause is likely sw1, which may hang: odysseyctl switch maintenance sw1 on ")
+    assert "restart" not in node.remedy
+
+
+def test_a_switch_in_maintenance_is_no_alarm() -> None:
+    changed = samples.shop()
+    changed["inventory"]["fabric"]["switches"]["sw2"]["maintenance"] = True
+    for down in ((), (SwitchPort("sw1", 101),)):  # it has no power any more
+        assert alarms_of(sight(fabric=samples.report(changed, down=down, away=("sw2",)))) == ()
+    hung = [{"at": "sw1:101", "state": "dead", "expected": "sw2:101", "text": "sw1:101 hears nothing"}]
+    assert alarms_of(sight(fabric=samples.report(changed, away=("sw2",)), cables=hung)) == ()
+
+
+def test_a_border_that_hangs_only_on_a_switch_in_maintenance_is_cut() -> None:
+    changed = samples.shop()
+    changed["inventory"]["fabric"]["switches"]["sw1"]["maintenance"] = True
+    found = one(sight(fabric=samples.report(changed)))
+    assert (found.severity, found.subject) == (Severity.CRITICAL, "border/edge")
+    assert found.remedy.startswith("odysseyctl switch maintenance sw1 off")
+
+
+def test_a_router_with_another_mac_address_is_critical_and_one_that_limits_arp_is_nothing() -> None:
+    found = one(sight(fabric={**samples.report(samples.shop()), "peers": {"edge": "other MAC"}}))
+    assert (found.severity, found.subject) == (Severity.CRITICAL, "border/edge")
+    assert alarms_of(sight(fabric={**samples.report(samples.shop()), "peers": {"edge": "silent"}})) == ()
+
+
+def test_a_service_for_which_a_switch_can_learn_no_more_is_minor() -> None:
+    report = samples.report(samples.shop())
+    report["switches"]["sw1"]["crowded"] = ["shop/lb"]
+    found = one(sight(fabric=report))
+    assert (found.severity, found.subject) == (Severity.MINOR, "switch/sw1")
+    assert "connections to shop/lb" in found.text
+
+
+def test_drift_and_a_full_table_are_minor() -> None:
+    fabric = samples.report()
+    fabric["switches"]["sw1"] |= {"drift": 4, "entries": 95, "capacity": 100}
+    found = alarms_of(sight(fabric=fabric))
+    assert [alarm.severity for alarm in found] == [Severity.MINOR] * 2
+    assert found[0].text == "sw1 has 4 differences from what was decided"
+
+
+def test_a_wrong_cable_is_told_where_it_ends() -> None:
+    cables = [
+        {"at": "h1 eth0", "state": "wrong", "expected": "sw1:1", "text": "h1 eth0 is cabled to sw2:1"},
+        {"at": "sw1:9", "state": "unexpected", "expected": "nothing", "text": "sw1:9 is cabled to sw2:9"},
+        {"at": "sw1:101", "state": "right", "expected": "sw2:101", "text": "sw1:101: sw2:101"},
+    ]
+    assert [alarm.subject for alarm in alarms_of(sight(cables=cables))] == ["nic/h1:eth0", "port/sw1:9"]
+
+
+def test_a_dead_cable_is_told_once_though_both_ends_tell_it() -> None:
+    ends = (("sw1:101", "sw2:101"), ("sw2:101", "sw1:101"), ("sw1:3", "host h3 eth0"), ("h3 eth0", "sw1:3"))
+    cables = [{"at": at, "state": "dead", "expected": far, "text": f"{at} is dead"} for at, far in ends]
+    shut = samples.report()  # the controller shuts a port at one end, and both are down
+    for name, switch in shut["switches"].items():
+        for port in switch["ports"]:
+            port["up"] = f"{name}:{port['port']}" not in ("sw1:3", "sw1:101", "sw2:101")
+    for fabric in (samples.report(), shut):
+        found = alarms_of(sight(cables=cables, fabric=fabric))
+        assert [alarm.subject for alarm in found] == ["port/sw1:101", "port/sw1:3"]
+
+
+def test_no_controller_no_answer_and_no_leader() -> None:
+    assert "no controller is connected" in one(sight(connected=frozenset({"h1", "h2", "h3"}), fabric={})).text
+    assert "does not answer: no answer" in one(sight(fabric=Silence("no answer"))).text
+    found = one(sight(controllers=[{"name": "controller", "leads": False, "inStep": True}]))
+    assert (found.severity, "no controller leads" in found.text) == (Severity.CRITICAL, True)
+    second = one(sight(left={"controller-2": NOW - 5}))
+    assert (second.severity, second.subject) == (Severity.MAJOR, "controller/controller-2")
