@@ -138,8 +138,10 @@ def _tasks(outlook: Outlook, network: Network) -> Decision:
 def _held(outlook: Outlook) -> Iterator[str]:
     for key in outlook.state.networks:
         network = outlook.state.network(key)
-        if network is not None and outlook.state.rollout(key).moving and (
-            held_back(outlook, network) is not None or stuck(outlook, network) is not None
+        if (
+            network is not None
+            and outlook.state.rollout(key).moving
+            and (held_back(outlook, network) is not None or stuck(outlook, network) is not None)
         ):
             yield key
 
@@ -354,9 +356,7 @@ def _is_bound(outlook: Outlook, key: str) -> bool:
     return held or bool(state.draining(key))
 
 
-def _successors(
-    outlook: Outlook, network: Network, nodes: Sequence[NodeState]
-) -> dict[str, list[Mapping[str, Any]]]:
+def _successors(outlook: Outlook, network: Network, nodes: Sequence[NodeState]) -> dict[str, list[Mapping[str, Any]]]:
     """What takes the place of nodes with a volume, on the same host: only after they have stopped."""
     state = outlook.state
     wanted = state.made(network.key, state.rollout(network.key).wanted)

@@ -200,9 +200,7 @@ class Sight:
     @cached_property
     def ports(self) -> Mapping[str, Json]:
         """Every port of a switch that is in use, by `port/SWITCH:NUMBER`."""
-        return {
-            port_subject(name, port["port"]): port for name, one in self.switches.items() for port in one["ports"]
-        }
+        return {port_subject(name, port["port"]): port for name, one in self.switches.items() for port in one["ports"]}
 
     def ports_to(self, name: str) -> Sequence[tuple[str, Json]]:
         """The ports on which a host, border or switch hangs."""

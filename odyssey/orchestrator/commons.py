@@ -3,15 +3,19 @@
 
 Pulls, starts and drains take as long as a platform's document allows, and nobody else shall wait for those. So a plan
 lets go during such steps, and is made anew if somebody has changed what is common when it needs that again.
+
+Calls that have not begun keep their order only where it matters (`_goes_first`): one queue for all would let a slow
+start in one platform hold up scaling in all others.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from odyssey.config import OrchestratorLimits
+from odyssey.orchestrator.calls import concerns
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.work import Work
 from odyssey.planning.builder import ALL_PLATFORMS
@@ -24,12 +28,42 @@ def _is_common(name: str) -> bool:
     return name == ALL_PLATFORMS or name.startswith("device/")
 
 
+def _goes_first(earlier: Work, later: Work) -> bool:
+    """Of two wishes for one thing the later one has to stand, and applies must not keep the inventory out for ever."""
+    if earlier.queued.isdisjoint(later.queued):
+        return False
+    if concerns(earlier.call.request) == concerns(later.call.request):
+        return True
+    return "inventory" in earlier.queued - later.queued and ALL_PLATFORMS in earlier.queued & later.queued
+
+
 class Commons:
     """Takes and frees those locks step by step, for the plans that have `ALL_PLATFORMS`."""
 
-    def __init__(self, locks: LockTable, limits: OrchestratorLimits) -> None:
+    def __init__(self, locks: LockTable, limits: OrchestratorLimits, running: Mapping[str, Work]) -> None:
+        """`running` is all work, in the order in which it came."""
         self._locks = locks
         self._limits = limits
+        self._running = running
+
+    def take(self, work: Work, names: frozenset[str]) -> bool:
+        """Take all locks of a plan, or none. Only who holds nothing yet queues, hence no deadlock."""
+        if not (work.own or work.doing):
+            work.queued = names
+        if self._ahead_of(work) is not None or not self._locks.take(names, work.call.id):
+            return False
+        work.queued = frozenset()
+        return True
+
+    def _ahead_of(self, work: Work) -> str | None:
+        """What an earlier call is to have before `work`, as text for people."""
+        for other in self._running.values() if work.queued else ():
+            if other is work:
+                break
+            if _goes_first(other, work):
+                what = "inventory" if "inventory" in other.queued else concerns(work.call.request)
+                return f"{what} (call {other.call.id} came first, and waits too)"
+        return None
 
     async def allow(self, work: Work, planned: Plan, step: Step) -> bool:
         """Let `work` hold just what `step` needs; False if that has to be planned anew. Raises RpcError `busy`."""
@@ -56,7 +90,7 @@ class Commons:
 
     async def wait(self, work: Work, names: frozenset[str], end: float) -> None:
         """Wait a while for locks that `work` could not take. Raises RpcError `busy` from the loop's time `end` on."""
-        conflict = self._locks.conflict(names, work.call.id) or ""
+        conflict = self._locks.conflict(names, work.call.id) or self._ahead_of(work) or ""
         if work.confined:  # people name calls after what they change
             conflict = conflict.partition(" (")[0]
         if work.own:
@@ -69,8 +103,8 @@ class Commons:
         with contextlib.suppress(TimeoutError):
             await self._locks.wait(min(left, self._limits.settle_interval))
 
-    def changed(self, work: Work, running: Iterable[Work]) -> None:
+    def changed(self, work: Work) -> None:
         """After a transaction of `work`: if it had what is common, the plans of the others may be wrong about that."""
         if self._locks.holder(ALL_PLATFORMS) == work.call.id:
-            for other in running:
+            for other in self._running.values():
                 other.overtaken = other is not work

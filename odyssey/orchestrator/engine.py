@@ -71,7 +71,7 @@ class Engine:
         self._running: dict[str, Work] = {}
         self.started = asyncio.get_running_loop().time()
         self.locks = LockTable(view.held)
-        self._commons = Commons(self.locks, limits)
+        self._commons = Commons(self.locks, limits, self._running)
         self.waits: Mapping[str, str] = {}
         """By network, why it is not as wanted yet although nobody works on it."""
         self.waited = Snapshot()
@@ -382,7 +382,7 @@ class Engine:
         end = asyncio.get_running_loop().time() + self._limits.lock_wait
         while True:
             goal, planned, snapshot = await self._plan(work)
-            if (work.undoing and not work.outdated) or self.locks.take(planned.locks, work.call.id):
+            if (work.undoing and not work.outdated) or self._commons.take(work, planned.locks):
                 work.placements, work.outdated, work.overtaken = planned.placements(), False, False
                 if tell:
                     work.tell({
@@ -476,7 +476,7 @@ class Engine:
         try:
             outcome = await self._runner.transact(tx_id, number, stamped, work.tell, work.own)
         finally:
-            self._commons.changed(work, self._running.values())
+            self._commons.changed(work)
         if lends:
             work.outdated |= await self.locks.reclaim(work.call.id)
         return outcome

@@ -38,6 +38,8 @@ class Work:
     """Whether others have had its locks since its plan was made."""
     overtaken: bool = False
     """Whether others have changed what all platforms have in common since then."""
+    queued: frozenset[str] = frozenset()
+    """The locks that it waits for in order to begin."""
     own: bool = False
     """Whether nobody asked for it: then it waits for nobody, and is looked at anew."""
     trigger: Mapping[str, str] = field(default_factory=dict)

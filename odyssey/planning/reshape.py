@@ -162,7 +162,8 @@ def _rewired(before: Platform | None, platform: Platform) -> Iterable[str]:
     return [
         network.key
         for name, network in platform.networks.items()
-        if name in before.networks and (
+        if name in before.networks
+        and (
             before.networks[name].depends_on != network.depends_on
             or before.networks[name].peers != network.peers
             or bool(before.networks[name].reaches) != bool(network.reaches)

@@ -296,9 +296,9 @@ _FIELDS: Mapping[str, Callable[[Network], Any]] = {
     "max": lambda network: network.scale.max,
     "standby": lambda network: network.scale.standby,
     "idle": lambda network: network.scale.idle,
-    "thresholds": lambda network: "; ".join(
-        f"{one} after {one.up_after:g} s up, {one.down_after:g} s down" for one in network.thresholds
-    ) or None,
+    "thresholds": lambda network: (
+        "; ".join(f"{one} after {one.up_after:g} s up, {one.down_after:g} s down" for one in network.thresholds) or None
+    ),
     "ratios": lambda network: dict(network.ratios),
     "health": lambda network: dict(network.health),
     "onChange": lambda network: network.on_change,

@@ -86,7 +86,8 @@ class System(ServiceClass):
     @service("removePlatform")
     def remove_platform(self, snapshot: Snapshot) -> RemovePlatformGoal:
         """The platform goes, with all of its nodes."""
-        self.existing(snapshot)
+        if self.platform not in snapshot.coming:  # else it waits for the first apply
+            self.existing(snapshot)
         return RemovePlatformGoal(self.platform)
 
     def existing(self, snapshot: Snapshot) -> Platform:

@@ -146,9 +146,9 @@ class World:
         await self.log.load()
         self._build(LIMITS)
 
-    def be_patient(self) -> None:
+    def be_patient(self, calls: int = 10) -> None:
         """For a test in which a call has to outwait a lock, however busy the machine is; before that call."""
-        self._build(replace(LIMITS, lock_wait=PATIENCE))
+        self._build(replace(LIMITS, lock_wait=PATIENCE, calls=calls))
 
     def _build(self, limits: OrchestratorLimits) -> None:
         self.engine = Engine(self.view, self.calls, self.participants, self.runner, limits, Halt(self.store))  # type: ignore[arg-type]

@@ -276,4 +276,3 @@ class Orchestra:
     async def ask(self, method: str, **params: Any) -> Json:
         async with self.operator() as client:
             return await client.call(method, params)
-

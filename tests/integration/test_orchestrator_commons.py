@@ -162,3 +162,67 @@ async def test_a_call_that_was_taken_up_halfway_does_not_pretend_to_lead_back(wo
     ends = [await world.call("removePlatform", "rm", {"platform": "shop"}, atomic=turn != 2) for turn in range(4)]
     assert [one["error"].get("undone") for one in ends] == [True, True, None, False]
     assert ends[-1]["error"]["undo"]["code"] == "halfway"
+
+
+async def waiting(world: World, service: str, call_id: str, system: Json) -> asyncio.Task[Mapping[str, Any]]:
+    """A call that has found its locks taken."""
+    works: list[Work] = []
+    world.engine.on_start.append(works.append)
+    call = asyncio.create_task(world.call(service, call_id, system))
+    await until(lambda: bool(works and works[0].history), f"{call_id} is planned")
+    assert works[0].history[0].get("text", "").startswith("waiting for")
+    return call
+
+
+async def test_of_two_waiting_applies_the_later_one_stands(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    holdings = world.participants.holdings
+
+    async def slow_for_the_second(needs: Any) -> dict[str, Holdings]:
+        if (task := asyncio.current_task()) is not None and task.get_name() == "call v2":
+            await asyncio.sleep(0.2)
+        return await holdings(needs)
+
+    world.be_patient()
+    monkeypatch.setattr(world.participants, "holdings", slow_for_the_second)
+    async with during(world, "start shop-app-1", platform({"app": network(1)})):
+        documents = {f"v{count}": platform({"app": network(1, count=count)}) for count in (2, 3)}
+        calls = [await waiting(world, "addPlatform", name, {"document": one}) for name, one in documents.items()]
+    await asyncio.gather(*calls)
+    assert len(world.hosts()) == 3
+
+
+async def test_a_waiting_inventory_goes_before_later_applies_but_not_before_scaling(world: World) -> None:
+    changed = managed()
+    changed["hosts"]["h1"]["labels"] = {"disk": "ssd"}
+    world.be_patient()
+    await world.apply(BLOG)
+    async with during(world, "start shop-app-1", platform({"app": network(1)})):
+        calls = [
+            await waiting(world, "setInventory", "labels", {"document": changed}),
+            await waiting(world, "addPlatform", "wiki", {"document": platform({"app": network(4)}, "wiki")}),
+        ]
+        await world.call("scaleNetwork", "more", {"platform": "blog", "Network": {"name": "app", "count": 2}})
+        assert set(world.hosts()) == {"blog-app-1", "blog-app-2"}
+    assert [one["state"] for one in await asyncio.gather(*calls)] == ["done", "done"]
+
+
+async def test_a_host_is_added_while_nodes_drain(world: World) -> None:
+    fewer = managed()
+    del fewer["hosts"]["h2"]
+    await world.call("setInventory", "fewer", {"document": fewer})
+    await world.apply(platform({"app": network(1), "old": network(2)}), "first")
+    async with during(world, "withdraw shop-old-1", platform({"app": network(1)})) as shop:
+        assert (await world.call("setInventory", "more", {"document": managed()}))["state"] == "done"
+    assert shop.result()["state"] == "done"
+    assert await configured(world) == device_documents(world.view.state())
+
+
+async def test_a_removal_waits_for_the_first_apply(world: World) -> None:
+    world.be_patient()
+    world.runner.may_go_on.clear()
+    apply = asyncio.create_task(world.apply(BLOG))
+    await until(lambda: bool(world.engine.locks.taken()), "the apply has begun")
+    removal = await waiting(world, "removePlatform", "rm", {"platform": "blog"})
+    world.runner.may_go_on.set()
+    await asyncio.gather(apply, removal)
+    assert not world.view.state().platforms

@@ -125,7 +125,7 @@ async def test_whoever_takes_up_the_call_of_another_is_named_in_its_records(worl
 
 
 async def test_calls_beyond_the_limit_leave_nothing(world: World) -> None:
-    world.be_patient()
+    world.be_patient(calls=2)
     await world.apply(platform({"app": network(1)}))
     world.runner.may_go_on.clear()
     begun: list[str] = []  # a call is stored before it takes its place
@@ -248,7 +248,7 @@ async def in_its_task(world: World, name: str, number: int) -> tuple[asyncio.Tas
 async def test_an_inventory_goes_ahead_of_a_task_whose_call_plans_the_rest_anew(world: World) -> None:
     await world.call("setInventory", "inventory", {"document": inventory(3)})
     call, ends = await in_its_task(world, "shop", 1)
-    await world.call("setInventory", "new", {"document": inventory(4)})
+    await world.call("setInventory", "new", {"document": inventory(2)})
     await world.decide()
     with pytest.raises(RpcError, match="held by call shop"):
         await world.call("removePlatform", "rm", {"platform": "shop"})

@@ -152,9 +152,7 @@ async def test_a_commit_whose_wait_for_the_replica_is_cancelled_is_not_believed(
         assert await totals(await stores.opened()) == (1, 1, 1)
 
 
-async def test_a_disk_with_room_for_signs_of_life_only_is_an_outage(
-    tmp_path: Path, postgresql: PostgreSQL
-) -> None:
+async def test_a_disk_with_room_for_signs_of_life_only_is_an_outage(tmp_path: Path, postgresql: PostgreSQL) -> None:
     full = """
         CREATE FUNCTION no_room() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
         CREATE TRIGGER no_room BEFORE INSERT ON odyssey_entry FOR EACH ROW WHEN (NEW.body LIKE '%documents%')

@@ -60,11 +60,20 @@ class InventoryGoal(Goal):
             builder.serve(draft, "admit")
             draft.event("inventory.changed", cluster=inventory.cluster, hosts=sorted(inventory.hosts))
             builder.add(draft)
+        if before is not None and _adds_only_hosts(
+            before.document, self.document
+        ):  # no running plan gets wrong by that
+            return {"inventory", ALL_PLATFORMS}
         return {"inventory", ALL_PLATFORMS, *map(network_document, builder.now.networks)}
 
     def undone(self, before: Snapshot) -> Goal | None:
         """The first inventory of a cluster cannot be taken away."""
         return InventoryGoal(before.inventory.document) if before.inventory is not None else None
+
+
+def _adds_only_hosts(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+    known = {name: host for name, host in after["hosts"].items() if name in before["hosts"]}
+    return before == {**after, "hosts": known}
 
 
 def _tidy(builder: Builder, draft: Draft, inventory: Inventory) -> None:
