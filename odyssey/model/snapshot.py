@@ -82,7 +82,8 @@ class Snapshot:
 
     `ports` are those that the connected switches have; they are asked for an inventory only.
 
-    `cut` are hosts that nobody reaches although their agents answer, and how that is known.
+    `cut` are hosts that nobody reaches although their agents answer, and how that is known; `lost` are those whose
+    nodes are to be fenced.
 
     `avoid` are hosts and standby nodes that the plan does without, and why; `hidden` are the platforms of which whoever
     asks may not hear; that is `asker`, at the `time` in seconds since 1970. `ill` are the nodes that were not healthy
@@ -118,6 +119,7 @@ class Snapshot:
     pools: Mapping[str, PoolState] = field(default_factory=dict)
     ending: Mapping[str, str] = field(default_factory=dict)
     cut: Mapping[str, str] = field(default_factory=dict)
+    lost: Mapping[str, str] = field(default_factory=dict)
     avoid: Mapping[str, str] = field(default_factory=dict)
     hidden: frozenset[str] = frozenset()
     asker: str = ""

@@ -175,7 +175,7 @@ class Decider:
         asked = self._view.index, {record.id for record in self._view.unfinished()}
         answers = await self._hosts.health()
         lost = await self._hosts.lost()
-        self._engine.cut = self._hosts.cut()
+        self._engine.cut, self._engine.lost = self._hosts.cut(), lost
         state, now = self._engine.seen(), time.time()
         # What was seen before the last decision about a node says nothing of it.
         steady = {node for node in state.nodes if self._view.documents[f"node/{node}"] is before.get(f"node/{node}")}

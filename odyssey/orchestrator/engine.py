@@ -78,6 +78,8 @@ class Engine:
         """The state of which `waits` tells."""
         self.cut: Mapping[str, str] = {}
         """Hosts on which nothing is to be started because nobody reaches them, and how that is known."""
+        self.lost: Mapping[str, str] = {}
+        """Hosts that were lost at the last look, and how that is known."""
         self.ill: Mapping[str, str] = {}
         """Nodes that were not healthy at the last look, and why."""
         self.on_start: list[Callable[[Work], None]] = []
@@ -248,7 +250,7 @@ class Engine:
         hidden = frozenset(name for name in {**snapshot.platforms, **snapshot.coming} if not work.may_hear_of(name))
         return replace(
             snapshot, avoid=dict(work.avoid), cut=self.cut, hidden=hidden, asker=work.call.subject, time=time.time(),
-            ill=self.ill, reserved=self.locks.taken(but=work.call.id),
+            ill=self.ill, lost=self.lost, reserved=self.locks.taken(but=work.call.id),
         )  # fmt: skip
 
     async def _work(self, work: Work) -> Mapping[str, Any]:
@@ -401,7 +403,7 @@ class Engine:
             if isinstance(step, DrainStep | LingerStep):
                 if step.yields and not work.options.get("atomic"):  # else the way back needs the network as it is
                     return await self._retire(work, step, number + 1)
-                await self._runner.drain(step, work.tell)
+                await self._runner.drain(step, work.tell, lambda: self.lost)
                 continue
             if isinstance(step, QuietStep):
                 loud = await self._runner.quiet(step, work.tell)
@@ -435,7 +437,7 @@ class Engine:
         goal = CloseGoal(*theirs, to_the_end=True) if isinstance(step, LingerStep) else RetireGoal(*theirs)
         work.wish = replace(work.wish, goal=lambda _: goal)
         await self.locks.release(work.call.id, set(map(node_document, names)))
-        await self._runner.drain(step, work.tell)
+        await self._runner.drain(step, work.tell, lambda: self.lost)
         try:
             _, planned, _ = await self._begin(work, tell=False)
         except RpcError as refused:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from typing import Any
 
 from odyssey.deciding.outlook import Left
@@ -148,10 +148,10 @@ class StepRunner:
         told({})
         return await copy_volumes(self._hub, self._questions, step, told, state)
 
-    async def drain(self, step: DrainStep | LingerStep, progress: Progress) -> None:
+    async def drain(self, step: DrainStep | LingerStep, progress: Progress, lost: Callable[[], Container[str]]) -> None:
         """Wait until no draining node has an inbound connection, at most `step.timeout` seconds.
 
-        A host that does not answer is waited for until the limit: its nodes may still serve.
+        A host that does not answer is waited for until the limit, unless it is `lost`: its nodes may still serve.
         """
         if isinstance(step, LingerStep):
             progress({"kind": "watch", "subjects": {"DNS": "caches forget"}, "remaining": step.seconds})
@@ -161,7 +161,7 @@ class StepRunner:
         end = loop.time() + step.timeout
         counts: Mapping[str, Left] = {}
         while (remaining := end - loop.time()) > 0:
-            counts = await self._questions.connections(step.nodes)
+            counts = await self._questions.connections([one for one in step.nodes if one[1] not in lost()])
             progress({"kind": "drain", "nodes": counts, "remaining": round(remaining, 1)})
             if all(count == 0 for count in counts.values()):
                 return

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,6 +20,7 @@ from odyssey.planning.builder import ALL_PLATFORMS, Builder
 from odyssey.planning.counts import ceilings, doubts, present
 from odyssey.planning.documents import intent
 from odyssey.planning.goals.goal import Goal
+from odyssey.planning.goals.hosts import fence
 from odyssey.planning.images import known_images, loaded_image
 from odyssey.planning.nodes import grow, keep_standby, keys_of, network_tiers, retire, settle, shrink
 from odyssey.planning.operations import RETIRE, Draft
@@ -64,8 +65,7 @@ class ApplyGoal(Goal):
                 builder.counts |= {network.key: builder.now.networks[network.key].count for network in leaving}
                 builder.notes += [f"{one.key} is not in the document: it goes after the update" for one in leaving]
                 leaving = []
-            settle(builder, [network.key for network in leaving])
-            _require_settled(builder, [network.key for network in leaving])
+            _make_way(builder, [network.key for network in leaving])
             builder.counts |= {network.key: 0 for network in leaving}
         _pull_first(builder, [one for one in wanted.networks.values() if one.key in rolling])
         meanwhile = between(before, wanted)
@@ -128,8 +128,7 @@ class RemovePlatformGoal(Goal):
         if users := users_elsewhere(self.platform, builder.now):
             raise PlanRefused(_needed(builder.now, self.platform, users))
         keys, related = keys_of(platform), _related(builder.now, platform)
-        settle(builder, keys)
-        _require_settled(builder, keys)
+        _make_way(builder, keys)
         builder.counts = dict.fromkeys(keys, 0)
         retire(builder, [node for key in keys for node in builder.now.standby(key)])
         groups = reversed(network_tiers(platform))
@@ -217,11 +216,16 @@ def _restored(name: str, before: Snapshot, kept: Container[str] = ()) -> Goal:
     return ApplyGoal(platform.document, counts)
 
 
-def _require_settled(builder: Builder, leaving: Iterable[str]) -> None:
+def _make_way(builder: Builder, leaving: Collection[str]) -> None:
     """See that networks can leave: a node on a host that is away cannot stop, and would be left without its network.
 
+    Those on lost hosts are fenced here: odysseyd cannot do that while a call has their networks.
     Raises PlanRefused, before anything is taken down.
     """
+    for host, reason in sorted(builder.now.lost.items()):
+        if nodes := [node for key in leaving for node in builder.now.nodes_of(key) if node.host == host]:
+            fence(builder, nodes, reason)
+    settle(builder, leaving)
     faults = {}
     for key in leaving:
         for node in itertools.filterfalse(builder.reachable, builder.now.nodes_of(key)):

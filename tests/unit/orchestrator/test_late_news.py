@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""A transaction may outlast its step, where a participant is away."""
+"""Steps during which a participant goes away."""
 
 from __future__ import annotations
 
 from unittest.mock import AsyncMock, MagicMock
 
 from odyssey.orchestrator.steps import StepRunner
+from odyssey.planning.steps import DrainStep
 
 
 async def test_what_is_heard_after_a_step_has_ended_is_no_progress_of_the_call() -> None:
@@ -15,3 +16,11 @@ async def test_what_is_heard_after_a_step_has_ended_is_no_progress_of_the_call()
     _, hear, _ = hub.execute.call_args.args
     hear(MagicMock(kind="aborted", participant="h2"))
     progress.assert_not_called()
+
+
+async def test_a_drain_waits_for_a_silent_host_until_it_is_lost() -> None:
+    questions, other = AsyncMock(), MagicMock()
+    questions.connections.side_effect = lambda nodes: {name: None for name, _ in nodes}
+    runner = StepRunner(other, questions, other, other, other, other, 0)
+    await runner.drain(DrainStep((("shop-app-1", "h2"),), 30), other, MagicMock(side_effect=[(), (), {"h2"}]))
+    assert questions.connections.call_count == 3

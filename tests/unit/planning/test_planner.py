@@ -264,6 +264,8 @@ def test_a_network_does_not_leave_under_a_node_that_cannot_be_retired(wish: Wish
         plan(away, wish.goal(away))
     back = replace(away, present=world.state.present)
     assert plan(back, wish.goal(back)).steps
+    lost = replace(away, lost={"h3": "its cables are down"})
+    assert titles(plan(lost, wish.goal(lost)).steps)[0] == f"fence {gone.name}"
 
 
 def test_a_running_plan_tells_what_it_will_place() -> None:
