@@ -10,13 +10,17 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, cast
 
+from odyssey.planning.goals import Goal
 from odyssey.state.audit import Result, account
 from odyssey.state.chain import Account
 from odyssey.state.decisions import utc_now
 from odyssey.state.store import Conflict, Document, Set, Store, encode
+from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
 
 PREFIX = "call/"
+_WAY_BACK = "way-back/"
+"""Apart from the call: the release before refuses a call with a field that it does not know."""
 _TRIM_EVERY = 50
 
 
@@ -74,6 +78,11 @@ def concerns(request: Mapping[str, Any]) -> str:
     platform = system.get("platform") or system.get("document", {}).get("platform")
     names = (part.get("name") for key, part in system.items() if key[0].isupper())
     return "/".join(name for name in (platform, *names) if isinstance(name, str))
+
+
+def _overlap(one: Call, other: Call) -> bool:
+    """Whether two calls are about the same platform, host or switch."""
+    return concerns(one.request).partition("/")[0] == concerns(other.request).partition("/")[0]
 
 
 def _without_documents(value: Any) -> Any:
@@ -151,11 +160,37 @@ class CallBook:
         if self._ended % _TRIM_EVERY == 0:
             await self._trim()
 
+    async def break_off(self, attempt: Call, view: StateView, code: str, message: str) -> None:
+        """Store that nobody works on a call any more, which ended otherwise than by an answer."""
+        call = await self.find(attempt.id)
+        if call is not None and call.state == "running":
+            answer = {
+                "id": call.id, "state": "failed", "index": view.index, "nodes": [],
+                "error": {"code": code, "message": message}, "transactions": view.summaries(call.transactions),
+            }  # fmt: skip
+            await self.end(replace(call, by=attempt.by), "failed", answer)
+
+    async def keep_way_back(self, call: Call, goal: Goal | None, index: int) -> None:
+        """Store the goal that restores the state of `index`; it reaches the disk with the call's next transaction."""
+        kept = None if goal is None else {"goal": goal.to_json(), "index": index, "created": call.created}
+        await self._store.commit(Set(_WAY_BACK + call.id, kept), durable=False)
+
+    async def way_back(self, call: Call) -> Goal | None:
+        """The goal that was kept; None if there is none, or if it would take back what another call has done since."""
+        kept = await self._store.get(_WAY_BACK + call.id)
+        if kept is None or kept.value["created"] != call.created:
+            return None
+        for other in map(Call.parse, await self._store.list(PREFIX)):
+            since = other.created > call.created or (other.answer or {}).get("index", 0) > kept.value["index"]
+            if other.id != call.id and other.transactions and since and _overlap(other, call):
+                return None
+        return Goal.from_json(kept.value["goal"])
+
     async def _trim(self) -> None:
         done = [item for item in await self._store.list(PREFIX) if item.value["state"] != "running"]
         done.sort(key=lambda item: str(item.value["created"]))
         for item in done[: max(0, len(done) - self._kept)]:
-            await self._store.commit(Set(item.key, None), durable=False)
+            await self._store.commit(Set(item.key, None), [Set(_WAY_BACK + item.value["id"], None)], durable=False)
 
     async def forget(self, call: Call) -> None:
         """Remove a call that was refused before anything began."""

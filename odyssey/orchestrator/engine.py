@@ -267,14 +267,14 @@ class Engine:
             if work.call.goal is None:  # nothing was begun, so the id may be used again with better input
                 await self._calls.forget(work.call)
             elif error.code != "stopping":  # the next odysseyd finds it running and knows that it was cut off
-                await self._broke_off(work, error.code, str(error))
+                await self._calls.break_off(work.call, self._view, error.code, str(error))
             if work.call.begun:
                 recorded(error)
             raise
         except Exception as error:
             _log.exception("call %s failed inside; repeat it with the same id to take it up again", call_id)
             told = f"a fault of odysseyd, see its log: {type(error).__name__}: {error}"
-            await self._broke_off(work, "internal", told)
+            await self._calls.break_off(work.call, self._view, "internal", told)
             raise
         finally:
             self._running.pop(call_id, None)
@@ -282,19 +282,8 @@ class Engine:
             for tell in self.on_end if work.call.transactions else ():
                 tell()
 
-    async def _broke_off(self, work: Work, code: str, message: str) -> None:
-        """Store that nobody works on a call any more, which ended otherwise than by an answer."""
-        call = await self._calls.find(work.call.id)
-        if call is not None and call.state == "running":
-            error = {"code": code, "message": message}
-            answer = {
-                "id": call.id, "state": "failed", "index": self._view.index, "nodes": [], "error": error,
-                "transactions": self._view.summaries(call.transactions),
-            }  # fmt: skip
-            await self._calls.end(replace(call, by=work.call.by), "failed", answer)
-
     async def _carry_out(self, work: Work, goal: Goal, planned: Plan, before: Snapshot) -> Mapping[str, Any]:
-        end, halfway = End(), work.has_changed(self._view)
+        end, halfway, atomic = End(), work.has_changed(self._view), work.options.get("atomic")
         if (ahead := planned.ahead()) is not None:  # repairs go on meanwhile, so the rest is planned anew
             work.placements = {}
             await self.locks.release(work.call.id, ahead.locks)
@@ -303,12 +292,15 @@ class Engine:
                 work.watches = False
                 _, planned, before = await self._begin(work)
         if end.state == "done":
+            if atomic and not halfway:
+                await self._calls.keep_way_back(work.call, goal.undone(before), before.index)
             planned, end = await self._reach(work, planned)
         error = end.error
         failed = end.state == "failed" and not end.final
         shell = failed and goal.leaves_a_shell(before, self._view.documents)
-        if shell or (failed and work.options.get("atomic")):
-            undone = HALFWAY if halfway and not shell else await self._undo(work, goal.undone(before))
+        if shell or (failed and atomic):
+            back = await self._calls.way_back(work.call) if halfway and not shell else goal.undone(before)
+            undone = HALFWAY if halfway and back is None else await self._undo(work, back)
             error = {**(error or {}), "undone": undone is None, "undo": undone}
         answer = work.answer(self._view, planned, end.state, error)
         await self._calls.end(work.call, end.state, answer)

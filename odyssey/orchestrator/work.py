@@ -194,5 +194,8 @@ class End:
 
 OUTDATED = End("failed", {"code": "refused", "message": "the cluster was changed meanwhile"})
 """The rest has to be planned anew; the call fails only if that is refused."""
-HALFWAY = {"code": "halfway", "message": "it was taken up halfway, and what was there before it is not known any more"}
+HALFWAY = {
+    "code": "halfway",
+    "message": "it was taken up halfway, and either began without --atomic, or another call has changed the same since",
+}
 """Why an atomic call is not undone."""

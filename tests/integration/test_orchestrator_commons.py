@@ -13,7 +13,7 @@ import pytest
 
 from odyssey.model.holdings import Holdings
 from odyssey.model.naming import NETCONF
-from odyssey.orchestrator.work import Work
+from odyssey.orchestrator.work import HALFWAY, Work
 from odyssey.planning.choosing import completed
 from odyssey.planning.netconf import device_documents
 from odyssey.state.sqlite import SqliteStore
@@ -156,12 +156,33 @@ async def test_an_undo_tells_its_own_steps(world: World) -> None:
     assert plans[-1] == [{"step": 1, "title": "remove platform blog"}]
 
 
-async def test_a_call_that_was_taken_up_halfway_does_not_pretend_to_lead_back(world: World) -> None:
-    await world.apply(platform({"app": network(1)}))
+@pytest.mark.parametrize(
+    ("atomic", "scaled", "undone"), [(True, "blog", True), (True, "shop", False), (False, "blog", False)]
+)
+async def test_a_call_that_is_taken_up_leads_back_to_its_beginning_or_not_at_all(
+    world: World, atomic: bool, scaled: str, undone: bool
+) -> None:
+    def stops(title: str) -> str:
+        if title == "remove platform shop":
+            raise RpcError("stopping", "odysseyd stops")
+        return "done"
+
+    await world.apply(BLOG, "blog")
+    await world.apply(platform({"app": network(1, count=3)}))
+    world.runner.fate = stops
+    with pytest.raises(RpcError):
+        await world.call("removePlatform", "rm", {"platform": "shop"}, atomic=atomic)
+    (cut,) = world.view.unfinished()
+    cut = await world.log.decide(cut.id, cut.revision, "aborted", "odysseyd has restarted")
+    await world.log.advance(cut.id, cut.revision, {}, {}, True)
+    await world.calls.interrupt()
     world.runner.fate = lambda title: "aborted" if title == "remove platform shop" else "done"
-    ends = [await world.call("removePlatform", "rm", {"platform": "shop"}, atomic=turn != 2) for turn in range(4)]
-    assert [one["error"].get("undone") for one in ends] == [True, True, None, False]
-    assert ends[-1]["error"]["undo"]["code"] == "halfway"
+    await world.call("scaleNetwork", "more", {"platform": scaled, "Network": {"name": "app", "count": 2}})
+
+    error = (await world.call("removePlatform", "rm", {"platform": "shop"}, atomic=True))["error"]
+
+    assert error["undo"] == (None if undone else HALFWAY)
+    assert len(world.view.state().admitted("shop/app")) == (3 if undone else 0)
 
 
 async def waiting(world: World, service: str, call_id: str, system: Json) -> asyncio.Task[Mapping[str, Any]]:
