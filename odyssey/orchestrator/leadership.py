@@ -366,7 +366,8 @@ class Leadership:
         """Let no transaction wait for hosts that are lost, each with the reason: others need what it holds."""
         freed = set()
         for record in self._view.unfinished():
-            for name in hosts.keys() & set(self._hub.awaited(record.id)):
+            needed = record.participants if record.state == "preparing" else self._hub.awaited(record.id)
+            for name in hosts.keys() & set(needed):
                 freed.add(record.id)
                 if record.state == "preparing":
                     self._lost[name] = hosts[name]

@@ -87,6 +87,7 @@ def test_the_decision_needs_every_yes_and_is_durable_before_commit_leaves() -> N
     assert not of(Decide, coordinator.received("a", Vote("t.1", "yes"), 101.0))
     assert not of(Decide, coordinator.received("a", Vote("t.1", "yes"), 101.0))
     assert not of(Decide, coordinator.received("x", Vote("t.1", "yes"), 101.0))
+    assert coordinator.awaited() == ("b",)
     outputs = coordinator.received("b", Vote("t.1", "yes"), 101.0)
     (decide,) = of(Decide, outputs)
     assert (decide.decision, decide.record.revision) == ("committed", 1)
