@@ -265,7 +265,8 @@ class SwitchView:
             elif self.name not in block.label.up and (way := self.fabric.ways.onward(self.name, block.label)):
                 labelled.append(Block(block.value, block.length, way))
         for cover in covers(labelled, prefix):
-            yield Target.of(cover.value, cover.length, self.into(cover.label), cover.label.trunk)
+            sets = self._into(cover.label, self.fabric.inventory.mac)
+            yield Target.of(cover.value, cover.length, sets, cover.label.trunk)
 
     def to_border(self, border: Border, family: Family, within: tuple[Prefix, ...] = ()) -> tuple[Target, ...]:
         """Return how all of what lies behind a border is reached, or what it has of some prefixes."""
@@ -284,7 +285,7 @@ class SwitchView:
         way = ways.onward(self.name, ways.homes(border))
         if way is None:
             return None
-        return (*self.into(way), SetField("eth_dst", self.fabric.marks[border.name])), way.trunk
+        return self._into(way, self.fabric.marks[border.name]), way.trunk
 
     def to_member(self, node: Binding, address: Address) -> Target | None:
         """Return how a node is reached under the address of its service, None where it is not."""
@@ -295,12 +296,12 @@ class SwitchView:
         way = ways.onward(self.name, ways.homes(host))
         if way is None:
             return None
-        return Target.of(value, length, (*self.into(way), SetField("eth_dst", node.mac)), way.trunk)
+        return Target.of(value, length, self._into(way, node.mac), way.trunk)
 
-    def into(self, way: Way) -> tuple[Action, ...]:
-        """Return what is set on the way into a trunk."""
+    def _into(self, way: Way, mac: int) -> tuple[Action, ...]:
+        """Return what is set on the way into a trunk.  Beyond it the target MAC is believed, so no sender's stays."""
         transit = VLAN_PRESENT | self.fabric.inventory.transit_vlan
-        return (SetField("vlan_vid", transit), SetField("eth_src", way.source))
+        return (SetField("vlan_vid", transit), SetField("eth_src", way.source), SetField("eth_dst", mac))
 
     def _rewrite(self, vlan: int, mac: int) -> tuple[Action, ...]:
         fabric_mac = self.fabric.inventory.mac

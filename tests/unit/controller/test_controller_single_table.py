@@ -15,6 +15,7 @@ from controller.entries import texts
 from controller.entries.flows import Kind, ToController, make_cookie, match
 from controller.intent.fabric import IntentRefused, SwitchPort
 from controller.profiles import PROFILES
+from controller.profiles.openvswitch.reach import border_marks
 from controller.profiles.single_table.ways import SINGLE_TABLE_PROFILES
 from tests.bench.fabric import intents
 from tests.unit.controller import samples, single_tables
@@ -53,9 +54,8 @@ def test_a_dependency_is_one_entry_for_each_node_here_and_one_prefix_for_those_b
     assert f"4032 {asked} {rewrite},output:1" in found
     assert f"4232 {back} {rewrite},IN_PORT" in found, "a node of the load balancer shares the host"
     beyond = "nw_src=172.16.20.0/24,nw_dst=172.16.30.0/24,tp_dst=5432"
-    assert f"4024 tcp,dl_vlan=120,{beyond} set_field:8096->vlan_vid,{mac},output:101" in lines(
-        compilation, "sw1", "policy/shop/app/db"
-    )
+    into = f"set_field:8096->vlan_vid,{mac},set_field:02:fa:00:00:00:01->eth_dst,output:101"
+    assert f"4024 tcp,dl_vlan=120,{beyond} {into}" in lines(compilation, "sw1", "policy/shop/app/db")
     arrives = lines(compilation, "sw2", "binding/shop-db-1")
     delivery = f"set_field:4226->vlan_vid,{mac},set_field:02:00:ac:10:1e:02->eth_dst,output:3"
     assert arrives == [f"8032 ip,dl_vlan=4000,nw_dst=172.16.30.2 {delivery}"]
@@ -102,6 +102,19 @@ def test_policy_by_hand(profile: str) -> None:
     assert not delivered(compilation, "edge", "shop-app-1", **samples.syn(40000, 80)), "not exposed"
     errors = delivered(compilation, "shop-db-1", "shop-app-1", **samples.icmp(3))
     assert bool(errors) == PROFILES[profile].capabilities.icmp_errors
+
+
+@pytest.mark.parametrize("profile", SINGLE)
+def test_the_target_mac_of_a_sender_does_not_lead_out_of_a_border(profile: str) -> None:
+    documents = shop(profile)
+    documents["inventory"]["fabric"]["borders"]["edge"]["ports"] = [{"switch": "sw2", "port": 201}]
+    compilation = samples.compiled(documents)
+    inventory = compilation.intent.inventory
+    assert inventory is not None
+    packet = single_tables.packet(compilation.intent, "shop-app-1", "shop-db-1", **samples.syn(40000, 5432))
+    forged = {**packet, "eth_dst": border_marks(inventory.mac, inventory.borders)["edge"]}
+    trace = Fabric.of(compilation.tables, inventory, frozenset()).trace(forged, SwitchPort("sw1", 1))
+    assert [one.port for one in trace.deliveries] == [SwitchPort("sw2", 3)]
 
 
 def test_a_return_is_told_by_its_port_alone() -> None:
