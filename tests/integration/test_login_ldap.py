@@ -74,6 +74,13 @@ async def test_odd_names_and_passwords_get_nothing_and_each_has_a_record(
     assert await site.sessions() == {"user/alice": ["netops"]}
 
 
+async def test_a_second_name_in_an_entry_is_no_second_person(site: Site, slapd: Slapd) -> None:
+    slapd.modify(slapd.dn("bob"), "add", "uid", "zoe")
+    assert await site.turned_away("zoe", password("bob")) == WRONG
+    assert "several values of uid" in (await site.records(1, on="user/zoe", result="refused"))[0]["text"]
+    await site.enter("bob")
+
+
 async def test_a_nonce_is_good_once_and_for_its_name(site: Site) -> None:
     csr, right = keys.request(keys.new_key()), password("alice")
     mine, other = [(await site.say("begin", name=name))["nonce"] for name in ("alice", "bob")]

@@ -166,6 +166,9 @@ class Ldap(Directory):
         if marks := [mark for mark, says in _DISABLED.items() if any(map(says, _values(entry, mark)))]:
             raise Denied(f"the account is disabled in LDAP ({marks[0]})")
         dn = entry.object_name
+        # Who may add a value to the own entry need not be able to rename it.
+        if len(_values(entry, attribute)) > 1 and not dn.lower().startswith(f"{attribute.lower()}={name},"):
+            raise Denied(f"{dn} has several values of {attribute}; only one with which its DN begins signs in")
         if self._filter is not None and not await connection.search(dn, self._filter, ["1.1"], scope=SearchScope.BASE):
             await self._require_decided(connection, dn)
             raise Denied(f"{dn} does not match [{self.table}] filter")
