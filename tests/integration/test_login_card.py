@@ -14,7 +14,9 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from odyssey.security.login.card import to_be_signed
+from odyssey.security.login.card import Cards, to_be_signed
+from odyssey.security.login.directory import Away, Denied
+from odyssey.security.login.settings import CardSettings
 from rdmp import keys
 from rdmp.enrolment import Refused
 from rdmp.tls import TlsFiles
@@ -150,3 +152,22 @@ async def test_the_card_of_somebody_who_left_counts_no_more(issuer: CardIssuer, 
             await site.becomes(alice, ENDED)
             with pytest.raises(Refused, match="may not sign in"):
                 await enter(site, "alice", *pair)
+
+
+def test_the_cards_of_a_revoked_ca_count_no_more(issuer: CardIssuer, tmp_path: Path) -> None:
+    below = CardIssuer(tmp_path / "below", "Issuing CA", issuer)
+    cards, shown = Cards("card", CardSettings(ca=below.ca, crl=below.crl)), [keys.pem(below.issue("CN=dana")[0])]
+    _, dana = cards.choose("dana", shown)
+    issuer.revoke(below.certificate, delta=True)
+    below.crl.write_bytes(below.crl.read_bytes() + issuer.crl.read_bytes())
+    assert cards.revoked([dana.id]) == {dana.id}
+    with pytest.raises(Denied, match="its CA is revoked"):
+        cards.choose("dana", shown)
+
+
+def test_a_list_that_is_cut_short_is_not_passed_over(issuer: CardIssuer) -> None:
+    base, (lost, _) = issuer.crl.read_bytes(), issuer.issue("CN=dana")
+    issuer.revoke(lost, delta=True)
+    issuer.crl.write_bytes(base + issuer.crl.read_bytes()[:-60])
+    with pytest.raises(Away, match="cut short"):
+        Cards("card", CardSettings(ca=issuer.ca, crl=issuer.crl)).choose("dana", [keys.pem(lost)])

@@ -23,7 +23,8 @@ from odyssey.security.login.settings import CardSettings
 E = TypeVar("E", bound=x509.ExtensionType)
 _USAGES = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SMARTCARD_LOGON)
 _PRINCIPAL_NAME = x509.ObjectIdentifier("1.3.6.1.4.1.311.20.2.3")  # Microsoft's UPN
-_PEM_CRL = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)
+_PEM_CRL = re.compile(rb"-----BEGIN X509 CRL-----[^-]*(?:-----END X509 CRL-----)?")
+"""Also one that is cut short, so that it is not passed over."""
 _UNDERSTOOD = (
     x509.KeyUsage, x509.ExtendedKeyUsage, x509.BasicConstraints, x509.SubjectAlternativeName, x509.CertificatePolicies,
 )  # fmt: skip
@@ -85,7 +86,8 @@ class Cards:
 
     def revoked(self, cards: Sequence[str]) -> set[str]:
         """Those of these `Card.id` that a CRL has by now, or whose CA counts no more."""
-        issuers, crls = {_known_as(one): one.subject for one in self._authorities()}, self._crls()
+        crls = self._crls()
+        issuers = {_known_as(one): one.subject for one in self._authorities() if not _is_withdrawn(one, crls)}
 
         def gone(serial: str, _: str, issuer: str) -> bool:
             own = (crl for crl in crls if crl.issuer == issuers[issuer])
@@ -149,8 +151,10 @@ class Cards:
     def _require_unrevoked(self, certificate: x509.Certificate, issuer: x509.Certificate) -> None:
         if self._settings.crl is None:
             return
+        if _is_withdrawn(issuer, crls := self._crls()):
+            raise Denied(f"its CA is revoked, {issuer.subject.rfc4514_string()}")
         key: Any = issuer.public_key()
-        own = [crl for crl in self._crls() if crl.issuer == issuer.subject and crl.is_signature_valid(key)]
+        own = [crl for crl in crls if crl.issuer == issuer.subject and crl.is_signature_valid(key)]
         if any(_lists(crl, certificate.serial_number) for crl in own):
             raise Denied("it is revoked")
         if not any(_is_complete(crl, certificate) for crl in own):
@@ -175,7 +179,7 @@ class Cards:
         try:
             return [x509.load_pem_x509_crl(one) for one in _PEM_CRL.findall(found)] or [x509.load_der_x509_crl(found)]
         except _UNREADABLE as error:
-            raise Away(f"{self._settings.crl} holds no CRL, in PEM or DER") from error
+            raise Away(f"{self._settings.crl} holds no CRL, in PEM or DER, or one that is cut short") from error
 
 
 def _known_as(authority: x509.Certificate) -> str:
@@ -186,6 +190,12 @@ def _known_as(authority: x509.Certificate) -> str:
 
 def _lists(crl: x509.CertificateRevocationList, serial: int) -> bool:
     return crl.get_revoked_certificate_by_serial_number(serial) is not None
+
+
+def _is_withdrawn(authority: x509.Certificate, crls: Sequence[x509.CertificateRevocationList]) -> bool:
+    """Whether a list of the CA above it has a CA."""
+    above = (crl for crl in crls if crl.issuer == authority.issuer != authority.subject)
+    return authority.serial_number > 0 and any(_lists(crl, authority.serial_number) for crl in above)
 
 
 def _is_complete(crl: x509.CertificateRevocationList, certificate: x509.Certificate) -> bool:
