@@ -10,6 +10,7 @@ from odyssey.compose.draft import Draft
 from odyssey.compose.health import usual
 from odyssey.compose.images import MEMORY, full, known
 from odyssey.compose.ports import dockerfile
+from odyssey.compose.shapes import flag
 from odyssey.compose.talks import HOST_VARIABLE, SCHEMES, Talks, host_pattern, mentions, names_of, port_beside, stores
 from odyssey.model.references import registry_of
 
@@ -149,9 +150,21 @@ def outbound(draft: Draft) -> None:
     """What nodes may open outside: the web, and what the environment names."""
     if (border := draft.options.reaches) is None:
         return
+    if _is_shut_in(draft):
+        draft.changed("networks", "opens no connections to the outside: Compose gives it no way of its own")
+        return
     ports = dict.fromkeys((*_WEB, *_ports_outside(draft.service["environment"])))
     draft.document["reaches"] = {border: {"ports": [{"protocol": "tcp", "port": port} for port in ports]}}
     draft.guessed("networks", f"may open connections to the outside, to ports {', '.join(map(str, ports))}")
+
+
+def _is_shut_in(draft: Draft) -> bool:
+    """Whether Compose gives a service no way out of its own: that of another one may be a tunnel."""
+    if (mode := draft.service.get("network_mode")) is not None:
+        return bool(mode == "none" or mode.startswith(("service:", "container:")))
+    declared = draft.project.resources["networks"]
+    joined = draft.service.get("networks") or ("default",)
+    return all(flag(declared.get(name, {}).get("internal", False)) for name in joined)
 
 
 def _ports_outside(environment: Mapping[str, str]) -> Iterator[int]:

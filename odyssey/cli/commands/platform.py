@@ -61,7 +61,7 @@ def plan(app: App, /, file: str, **options: Any) -> None:
 @click.option("--name", default="", help="Name of the platform (default: that of the Compose project).")
 @click.option("--profile", "profiles", multiple=True, help="Take services of this profile too; * is all.")
 @click.option("--border", help="Where clients of published ports are (default: the border of the fabric).")
-@click.option("--reaches", metavar="BORDER", help="Let every network open connections to the web behind this border.")
+@click.option("--reaches", metavar="BORDER", help="Let networks open connections to the web behind this border.")
 @click.option("--secrets", is_flag=True, help="Set the secrets, too, whose values the compose files tell.")
 @click.option("--images", metavar="FILE", help="What `docker image inspect` prints: ports and volumes.")
 @click.option("--registry", metavar="HOST", help="Where images come from that name none: docker.io, or a mirror of it.")

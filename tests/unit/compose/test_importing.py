@@ -176,6 +176,20 @@ def test_published_ports_are_those_of_the_program_behind_a_border() -> None:
     assert "8080 is 80 now" in told(text, Kind.CHANGED) and "90: closed to the outside" in told(text, Kind.CHANGED)
 
 
+def test_what_compose_shuts_in_does_not_reach_the_outside() -> None:
+    text = """
+services:
+  web: {image: demo, networks: [front, back]}
+  db: {image: demo, networks: [back]}
+  plain: {image: demo}
+  jail: {image: demo, network_mode: none}
+  tunnelled: {image: demo, network_mode: "service:web"}
+  bare: {image: demo, network_mode: host}
+networks: {front: null, back: {internal: true}, default: {internal: "true"}}
+"""
+    assert {name for name, one in networks(text, Options("edge", "wan")).items() if "reaches" in one} == {"web", "bare"}
+
+
 def test_the_outside_is_opened_only_when_asked() -> None:
     text = "services:\n  web: {image: demo, environment: {MAIL: 'smtp://mail.example.org:587', X: 'https://a.example.org'}}"
     assert "reaches" not in networks(text)["web"]
