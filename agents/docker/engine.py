@@ -37,6 +37,7 @@ EXEC_THREADS = 512  # commands that run at once, with those that take long
 EXEC_POLL = 0.2  # seconds of silence after which a command's state is asked for
 EXEC_PAUSE = 0.01  # seconds between two looks at a command that has closed its output, or whose time is over
 _LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
+_GUESSED_ID = re.compile(r"(sha256:)?[0-9a-f]{1,11}")  # shorter than `docker images` shows one
 EXEC_START = 10.0  # seconds after its time within which the engine has to begin a command
 
 
@@ -230,6 +231,8 @@ class DockerEngine:
     async def image(self, reference: str) -> Mapping[str, Any] | None:
         """Return a local image, None if there is none."""
         what = f"inspect image {reference}"
+        if _GUESSED_ID.fullmatch(reference):  # Docker would take any image whose id begins so
+            reference = f"docker.io/library/{reference}"
         return await self._reads.get(what, lambda: self._found(what, lambda client: client.inspect_image(reference)))
 
     async def images(self) -> Mapping[str, str]:

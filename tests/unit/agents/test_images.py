@@ -64,3 +64,13 @@ def test_containerd_needs_a_late_docker(version: str, fault: bool) -> None:
     containerd = {**classic, "DriverStatus": [["driver-type", "io.containerd.snapshotter.v1"]]}
     assert not any(one.check == "image store" for one in _of_engine(classic))
     assert any(one.check == "image store" for one in _of_engine(containerd)) == fault
+
+
+async def test_a_short_name_is_not_taken_for_the_beginning_of_an_id(monkeypatch: pytest.MonkeyPatch) -> None:
+    engine, client = DockerEngine(""), Mock(inspect_image=lambda name: {"asked": name})
+    monkeypatch.setattr(engine, "run", AsyncMock(side_effect=lambda _, call: call(client)))
+    for name in ("db", "sha256:1a"):
+        assert await engine.image(name) == {"asked": f"docker.io/library/{name}"}
+    for name in ("db:1", "1ae2563daeb2", "sha256:" + "a" * 64):
+        assert await engine.image(name) == {"asked": name}
+    engine.close()
