@@ -11,6 +11,7 @@ from typing import Any
 from odyssey.model.faults import fault, network_path
 from odyssey.model.inventory import Inventory
 from odyssey.model.platform import Network
+from odyssey.model.references import canonical, is_id, repository_of
 from schemas import Fault
 
 SYSTEM = ("/proc", "/sys", "/dev", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf")
@@ -32,6 +33,7 @@ def container_faults(network: Network, inventory: Inventory) -> Iterator[Fault]:
     yield from _file_faults(network)
     yield from _limit_faults(network)
     yield from _nfs_faults(network, inventory)
+    yield from _image_faults(network, inventory)
     for part, allowed in inventory.allowed.items():
         if refused := sorted(set(network.container.get(part, ())) - allowed):
             line = json.dumps({"allow": {part: refused}})[1:-1]
@@ -51,6 +53,20 @@ def _nfs_faults(network: Network, inventory: Inventory) -> Iterator[Fault]:
             yield fault(path, folder, f"what the inventory allows: {known}; {line} there would allow it")
         if any(one.partition("=")[0] in _OTHER_SERVER for one in nfs.get("options", "").split(",")):
             yield fault(f"{path}.options", nfs["options"], f"none of {', '.join(_OTHER_SERVER)}: they name a server")
+
+
+def _image_faults(network: Network, inventory: Inventory) -> Iterator[Fault]:
+    """A registry knows only the one account of all hosts, and is not asked for what a host has."""
+    registry, path = repository_of(network.image)
+    for name, said in inventory.document.get("registries", {}).items():
+        if canonical(name) != registry or "platforms" not in said or is_id(network.image):
+            continue
+        allowed = [*said["platforms"].get(network.platform, ()), *said["platforms"].get("*", ())]
+        if not any(_within(path, one) for one in allowed):
+            line = json.dumps({"platforms": {network.platform: [path]}})[1:-1]
+            known = ", ".join(allowed) or "nothing"
+            expected = f"what the inventory allows of {name}: {known}; {line} at that registry would allow it"
+            yield fault(network_path(network.name, "image"), network.image, expected)
 
 
 def _start_faults(network: Network) -> Iterator[Fault]:

@@ -7,6 +7,7 @@ import re
 
 _ID = re.compile(r"sha256:[0-9a-f]{64}")
 _HUB = re.compile(r"((index\.)?docker\.io/)?(library/(?=[^/]*$))?")
+_TAG = re.compile(r":[^/:]+$")
 _TAG_BEFORE_DIGEST = re.compile(r":[^/:@]+(?=@)")
 
 
@@ -14,6 +15,20 @@ def registry_of(reference: str) -> str | None:
     """The registry that a reference names: its first part, if that has a dot or a port or is localhost."""
     first, slash, _ = reference.partition("/")
     return first if slash and ("." in first or ":" in first or first == "localhost") else None
+
+
+def repository_of(reference: str) -> tuple[str, str]:
+    """Registry and path of a name, however it is spelt: ``docker.io`` and ``library/nginx`` for ``nginx:1``."""
+    name = _TAG.sub("", reference.partition("@")[0])
+    if (registry := registry_of(name)) is not None:
+        name = name.removeprefix(f"{registry}/")
+    registry = canonical(registry or "docker.io")
+    return registry, f"library/{name}" if registry == "docker.io" and "/" not in name else name
+
+
+def canonical(registry: str) -> str:
+    """The one spelling of a registry."""
+    return "docker.io" if registry.lower() == "index.docker.io" else registry.lower()
 
 
 def is_id(reference: str) -> bool:

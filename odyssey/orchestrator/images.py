@@ -120,7 +120,7 @@ class Images:
         inventory = self._view.state().inventory
         known = inventory.document.get("registries", {}) if inventory is not None else {}
         login = known.get(registry_of(reference or ""))
-        return {"login": login} if login is not None else {}
+        return {"login": {"user": login["user"], "secret": login["secret"]}} if login is not None else {}
 
     async def _sources(self, image: str, hosts: Collection[str] | None = None) -> dict[str, str]:
         """Where the agents listen that have an image and hand it over, by host."""

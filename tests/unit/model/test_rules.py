@@ -384,3 +384,15 @@ def test_a_platform_mounts_only_the_folders_that_the_inventory_gives_it(nfs: Jso
     state = replace(snapshot(), inventory=Inventory.parse({**inventory(), "allow": allow}))
     found = faults(platform({"a": network(1, volumes={"/m": {"nfs": {"server": "nas", **nfs}}})}, "shop"), state)
     assert [told in one for one in found.values()] == [True] if told else not found
+
+
+def test_a_platform_names_only_the_repositories_that_the_inventory_gives_it() -> None:
+    login = {"user": "u", "secret": "s"}
+    parted = {**login, "platforms": {"shop": ["shop"], "bank": ["bank"], "*": ["library/nginx"]}}
+    registries = {"r.org:5000": parted, "docker.io": parted, "open.org": login}
+    state = replace(snapshot(), inventory=Inventory.parse({**inventory(), "registries": registries}))
+    digest = "sha256:" + "a" * 64
+    own = ["r.org:5000/shop/a:1", f"r.org:5000/shop:1@{digest}", "nginx", "open.org/bank/a", "else.org/bank", digest]
+    others = ["r.org:5000/bank/a", f"R.org:5000/bank@{digest}", "r.org:5000/shop-eu/a:1", "bank/a:1", "shop:1"]
+    others += ["index.docker.io/bank/a", "docker.io/bank/a"]
+    assert [one for one in own + others if faults(platform({"a": network(1, image=one)}, "shop"), state)] == others
