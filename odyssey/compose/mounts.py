@@ -25,6 +25,8 @@ _SYSTEM = (
 """What belongs to the machine: another host has another one."""
 _DATA = re.compile(r"/var/(lib|opt|log|spool)/|/(data|db|database|storage|uploads?|backups?|logs?|cache|media)(/|$)")
 """Paths under which programs write."""
+_PROGRAMS = (".py", ".rb", ".php", ".js", ".sh")
+"""How the names of files end that are run, and not written."""
 _SQLITE = b"SQLite format 3\0"
 """How each of its databases begins (https://www.sqlite.org/fileformat.html)."""
 _ALWAYS = ("rw", "noexec", "nosuid", "nodev", "relatime")
@@ -176,11 +178,27 @@ def _bound(draft: Draft, source: str, target: str, mount: Json) -> None:
             text = f"{source}: too large for files, or unreadable; build it into the image, or use a volume by NFS"
             draft.impossible("volumes", text)
             return
-        if _local(draft, mount):
-            return
-        draft.changed("volumes", f"{source}: a volume of the node at {target}, which begins empty: copy what it needs")
+        if not _local(draft, mount):
+            text = f"{source}: a volume of the node at {target}, which begins empty: copy what it needs"
+            draft.changed("volumes", text)
+        _programs(draft, source, found.files or {}, mount)
     else:
         _only_read(draft, source, found.files, mount)
+
+
+def _programs(draft: Draft, source: str, files: Mapping[str, File], mount: Json) -> None:
+    """Lay the programs of a small folder over its volume: nobody can copy them into a node that does not start.
+
+    Not those of folders below, which the engine would make root's; and it cannot mount in a volume that is read-only.
+    """
+    if not files or mount.get("read_only"):
+        return
+    join, target = posixpath.join, mount["target"]
+    if names := [name for name in files if name.endswith(_PROGRAMS) and "/" not in name]:
+        _files(draft, {join(target, name): (join(source, name), files[name]) for name in names}, mount)
+    if not any(map(_database, files.values())):
+        text = f"{source} is taken for data; if nobody writes there, bind it with :ro, and all its files come along"
+        draft.guessed("volumes", text)
 
 
 def _only_read(draft: Draft, source: str, files: Mapping[str, File], mount: Json) -> None:

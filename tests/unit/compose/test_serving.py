@@ -173,3 +173,10 @@ def test_nobody_has_to_allow_what_every_node_has() -> None:
     assert networks(text)["a"]["capabilities"] == ["SYS_CHROOT"]
     assert "allow" not in told(text, Kind.CHANGED)
     assert USUAL == DEFAULT_CAPABILITIES
+
+
+def test_programs_in_a_folder_of_data_come_along() -> None:
+    text = "services: {a: {image: a, volumes: ['./examples:/data']}}"
+    found = networks(text, examples__tasks_py="x", examples__dump_rdb="y")["a"]
+    assert (found["volumes"], found["files"]) == ({"/data": {}}, {"/data/tasks.py": {"from": "examples/tasks.py"}})
+    assert "bind it with :ro" in told(text, Kind.GUESSED, examples__settings="x")
