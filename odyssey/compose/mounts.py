@@ -134,18 +134,24 @@ def is_holder(service: Json) -> bool:
 
 def of_image(draft: Draft) -> None:
     """The `VOLUME`s of the image. Compose hands them to the next container; here only those of the document last."""
+    paths, sure = _kept(draft)
+    mounted = [*(one["target"] for one in draft.service.get("volumes", ())), *draft.document.get("tmpfs", ())]
+    lasting = [*draft.document.get("volumes", ()), *draft.document.get("tmpfs", ())]
+    for path in paths:
+        # What is known of an image gives way to a file that puts the data near by.
+        near = not sure and any(_within(one, path) or _within(path, one) for one in lasting)
+        if path not in mounted and not near:
+            _own(draft, path, {})
+            note = draft.changed if sure else draft.guessed
+            note("image", f"keeps data in {path}: a volume of the node, so that an update does not leave it behind")
+
+
+def _kept(draft: Draft) -> tuple[list[str], bool]:
+    """Where the image keeps data, and whether it tells so itself."""
     built = dockerfile(draft)
     ground = built.image if built is not None else draft.service.get("image", "")
     sure = draft.options.volumes.get(listed(draft.document.get("image", "")))
-    mounted = [*(one["target"] for one in draft.service.get("volumes", ())), *draft.document.get("tmpfs", ())]
-    lasting = [*draft.document.get("volumes", ()), *draft.document.get("tmpfs", ())]
-    for path in map(posixpath.normpath, keeps(ground) if sure is None else sure):
-        # What is known of an image gives way to a file that puts the data near by.
-        near = sure is None and any(_within(one, path) or _within(path, one) for one in lasting)
-        if path not in mounted and not near:
-            _own(draft, path, {})
-            note = draft.guessed if sure is None else draft.changed
-            note("image", f"keeps data in {path}: a volume of the node, so that an update does not leave it behind")
+    return list(map(posixpath.normpath, keeps(ground) if sure is None else sure)), sure is not None
 
 
 def _own(draft: Draft, target: str, what: Json) -> None:
@@ -202,13 +208,19 @@ def _programs(draft: Draft, source: str, files: Mapping[str, File], mount: Json)
 
 
 def _only_read(draft: Draft, source: str, files: Mapping[str, File], mount: Json) -> None:
-    """A small folder in which no program is known to write."""
+    """A small folder whose files no program is known to change."""
     join, target = posixpath.join, mount["target"]
     # These name every service, and each edit of them would replace the nodes.
     ours = set(map(posixpath.abspath, {draft.options.document, *(at.file for at in draft.project.places.values())}))
     files = {name: file for name, file in files.items() if posixpath.abspath(join(source, name)) not in ours}
     _files(draft, {join(target, name): (join(source, name), file) for name, file in files.items()}, mount)
-    if not mount.get("read_only"):
+    if mount.get("read_only"):
+        return
+    if posixpath.normpath(target) in _kept(draft)[0]:
+        _local(draft, mount)
+        text = f"the image keeps data in {target}: a volume, with the files of {source} read-only over it"
+        draft.guessed("volumes", f'{text}. Take those out of "files" that it changes')
+    else:
         text = f"{source} is only read: what a node adds to {target} is lost with the node. If it writes there, say"
         draft.guessed("volumes", f'{text} "volumes": {{"{target}": {{}}}} in place of these files')
 

@@ -180,3 +180,10 @@ def test_programs_in_a_folder_of_data_come_along() -> None:
     found = networks(text, examples__tasks_py="x", examples__dump_rdb="y")["a"]
     assert (found["volumes"], found["files"]) == ({"/data": {}}, {"/data/tasks.py": {"from": "examples/tasks.py"}})
     assert "bind it with :ro" in told(text, Kind.GUESSED, examples__settings="x")
+
+
+@pytest.mark.parametrize(("mode", "volumes"), [("rw", {"/config": {}}), ("ro", None)])
+def test_a_small_folder_over_a_volume_of_the_image_keeps_what_is_added(mode: str, volumes: object) -> None:
+    text = f"services: {{a: {{volumes: ['./conf:/config:{mode}'], image: 'a:1'}}}}"
+    found = networks(text, Options("edge", volumes={"a:1": ("/config",)}), conf__a_ini="x")["a"]
+    assert (found.get("volumes"), list(found["files"])) == (volumes, ["/config/a.ini"])
