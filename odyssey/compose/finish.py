@@ -50,13 +50,13 @@ def checked(draft: Draft, talks: Talks) -> None:
     elif ports.doubtful:
         text = f"only {', '.join(ports.ports)} for the services that name no port"
         draft.guessed("expose", f"{text}; if they use another one, say expose: [PORT], or import with --images")
-    port = ports.first_tcp()
     used = "exposedTo" in draft.document or any(server == draft.name for _, server in talks.talks)
     if used:
         draft.document.setdefault("service", {})
         _called(draft)
-    if "health" in draft.document or port is None or not used:
+    if "health" in draft.document or not ports.likely() or not used:
         return
+    port, *others = ports.likely()
     named = any(talk.server == draft.name and not talk.guessed for talk in talks.talks.values())
     if ports.inherited and _runs_another(draft, port, named=named):
         draft.document["health"] = {"type": "process"}
@@ -64,6 +64,9 @@ def checked(draft: Draft, talks: Talks) -> None:
         draft.guessed("healthcheck", f"{text} expose: [{port}]")
     else:
         draft.document["health"] = usual(port)
+        if others:
+            text = f"healthy when port {port} accepts connections; if that one may stay closed, write another into"
+            draft.guessed("healthcheck", f'{text} "health"')
 
 
 def _called(draft: Draft) -> None:

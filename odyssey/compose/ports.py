@@ -19,6 +19,8 @@ _STAGE = re.compile(r"(?:--\S+\s+)*(\S+)(?:\s+AS\s+(\S+))?", re.IGNORECASE)
 _ASSIGNED = re.compile(r"(\w+)(?:=|\s+)\"?([^\s\"]*)")
 _OWN = re.compile(r"(?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1?\]|://\+):(\d{2,5})(?!\d)")
 _LABEL = re.compile(r"loadbalancer\.server\.port=(\d+)")
+_OPTIONAL = ("22/tcp", "443/tcp", "8443/tcp", "2345/tcp", "5005/tcp", "5678/tcp", "5858/tcp", "9229/tcp")
+"""Ports that files publish though nothing may listen: SSH, TLS, and the debuggers of Go, Java, Python and Node.js."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,9 +38,13 @@ class Ports:
     doubtful: bool = False
     """Whether a service that names no port may use another one: nothing tells those of the image."""
 
-    def first_tcp(self) -> int | None:
-        """The port that is likely to answer when the service does."""
-        return next((int(port[:-4]) for port in self.ports if port.endswith("/tcp")), None)
+    named: tuple[str, ...] = ()
+    """Those of them that both the service and its users name."""
+
+    def likely(self) -> list[int]:
+        """The TCP ports; first the one that is likeliest to answer when the service does."""
+        ranked = sorted(self.ports, key=lambda port: (port in _OPTIONAL, port not in self.named))
+        return [int(port[:-4]) for port in ranked if port.endswith("/tcp")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +67,8 @@ def ports_of(draft: Draft, named: Sequence[str], *, asked: bool) -> Ports:
     unnamed = asked and "expose" not in service
     usual = _unsaid(draft, hints=False).ports if unnamed else ()
     beside = tuple(port for port in usual if port not in sure)
-    return Ports((*sure, *beside), "the compose file", beside=beside, doubtful=unnamed and not usual)
+    both = tuple(port for port in named if port in said)
+    return Ports((*sure, *beside), "the compose file", beside=beside, doubtful=unnamed and not usual, named=both)
 
 
 def _unsaid(draft: Draft, *, hints: bool = True) -> Ports:

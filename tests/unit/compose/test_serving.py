@@ -187,3 +187,10 @@ def test_a_small_folder_over_a_volume_of_the_image_keeps_what_is_added(mode: str
     text = f"services: {{a: {{volumes: ['./conf:/config:{mode}'], image: 'a:1'}}}}"
     found = networks(text, Options("edge", volumes={"a:1": ("/config",)}), conf__a_ini="x")["a"]
     assert (found.get("volumes"), list(found["files"])) == (volumes, ["/config/a.ini"])
+
+
+@pytest.mark.parametrize(("first", "url"), [(9229, ""), (443, ""), (7000, "http://a:3000")])
+def test_health_asks_the_port_that_is_likeliest_to_answer(first: int, url: str) -> None:
+    text = f"services: {{a: {{image: a, ports: [{first}, 3000]}}, b: {{image: b, environment: {{URL: '{url}'}}}}}}"
+    assert networks(text)["a"]["health"]["port"] == 3000
+    assert "healthy when port 3000" in told(text, Kind.GUESSED)
