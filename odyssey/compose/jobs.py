@@ -33,6 +33,7 @@ def give_jobs(drafts: Mapping[str, Draft]) -> dict[str, Draft]:
                 needs = {**job.service.get("depends_on", {}), **user.service["depends_on"]}
                 user.service = {**user.service, "depends_on": needs}
                 job.changed("command", f"a task of {user.network}, with its variables and limits, before new nodes")
+                _share(job, user)
                 _lost(job, user)
         own += [("start", command) for command in user.hooks]
         if own:
@@ -45,6 +46,17 @@ def give_jobs(drafts: Mapping[str, Draft]) -> dict[str, Draft]:
     for draft in idle.values():
         draft.impossible("image", "runs no program and ends at once, so it is no network; volumes need no holder here")
     return jobs | idle
+
+
+def _share(job: Draft, user: Draft) -> None:
+    """A task has the shared volumes of its network: give it those of the job, where it has nothing in their way."""
+    for path, what in job.document.get("volumes", {}).items():
+        has = user.document.get("volumes", {})
+        taken = path in (*has, *user.document.get("tmpfs", ()), *user.document.get("files", ()))
+        if "shared" in what and not taken and all(one.get("shared") != what["shared"] for one in has.values()):
+            user.document["volumes"] = {**has, path: what}
+            text = f"{path}: the volume {what['shared']} too, for its task {job.network}"
+            user.changed("depends_on", f"{text}; so it runs on that host, and a node stops before its successor starts")
 
 
 def _lost(job: Draft, user: Draft) -> None:

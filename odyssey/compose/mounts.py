@@ -140,7 +140,7 @@ def of_image(draft: Draft) -> None:
     for path in paths:
         # What is known of an image gives way to a file that puts the data near by.
         near = not sure and any(_within(one, path) or _within(path, one) for one in lasting)
-        if path not in mounted and not near:
+        if path not in (*mounted, *lasting) and not near:
             _own(draft, path, {})
             note = draft.changed if sure else draft.guessed
             note("image", f"keeps data in {path}: a volume of the node, so that an update does not leave it behind")

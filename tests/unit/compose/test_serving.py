@@ -194,3 +194,12 @@ def test_health_asks_the_port_that_is_likeliest_to_answer(first: int, url: str) 
     text = f"services: {{a: {{image: a, ports: [{first}, 3000]}}, b: {{image: b, environment: {{URL: '{url}'}}}}}}"
     assert networks(text)["a"]["health"]["port"] == 3000
     assert "healthy when port 3000" in told(text, Kind.GUESSED)
+
+
+def test_a_task_writes_to_the_volume_that_its_job_shares_with_a_third() -> None:
+    text = """services:
+      app: {image: a, depends_on: {job: {condition: service_completed_successfully}}}
+      job: {image: a, command: collect, volumes: ['static:/static']}
+      proxy: {image: b, volumes: ['static:/www:ro']}\nvolumes: {static: {}}"""
+    assert networks(text)["app"]["volumes"] == {"/static": {"shared": "static"}}
+    assert not told(text, Kind.IMPOSSIBLE)
