@@ -64,6 +64,7 @@ def names_of(draft: Draft) -> dict[str, bool]:
     for said in service.get("networks", {}).values():
         found |= dict.fromkeys((said or {}).get("aliases", ()), True)
         found |= {said[part]: False for part in ("ipv4_address", "ipv6_address") if said and part in said}
+    found.pop("localhost", None)  # in Docker too /etc/hosts comes before an alias
     return found
 
 

@@ -203,3 +203,10 @@ def test_a_task_writes_to_the_volume_that_its_job_shares_with_a_third() -> None:
       proxy: {image: b, volumes: ['static:/www:ro']}\nvolumes: {static: {}}"""
     assert networks(text)["app"]["volumes"] == {"/static": {"shared": "static"}}
     assert not told(text, Kind.IMPOSSIBLE)
+
+
+def test_localhost_stays_the_node_itself_though_it_is_an_alias() -> None:
+    found = networks("""services:
+      a: {image: a, networks: {default: {aliases: [localhost]}}}
+      b: {image: b, environment: {URL: 'http://localhost:81'}}""")["b"]
+    assert found["environment"] == {"URL": "http://localhost:81"} and "dependsOn" not in found
