@@ -161,6 +161,7 @@ class Network:
     revision: int = 1
     image_id: str | None = None
     secret_versions: Mapping[str, str] = field(default_factory=dict)
+    carries: bool = False
     ordered: frozenset[str] = frozenset()
     exported_to: frozenset[str] = frozenset()
     reaches: Mapping[str, Reach] = field(default_factory=dict)
@@ -215,6 +216,12 @@ class Network:
     def clustered(self) -> bool:
         """Whether its nodes make up a cluster, which takes in and lets go one member at a time."""
         return self.control is not None and bool(self.peers)
+
+    @property
+    def first(self) -> ServiceAddress:
+        """The first addresses of its subnets, which no node gets."""
+        six = self.subnet6.network_address + 1 if self.subnet6 is not None else None
+        return ServiceAddress(self.subnet.network_address + 1, six, SLOTS)
 
     @property
     def reserved(self) -> frozenset[IPv4Address]:

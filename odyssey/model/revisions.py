@@ -39,6 +39,7 @@ class Revision:
     `secrets` are the versions of secrets that somebody has set, by name; of others whatever file a host has is taken.
     `restart` tells apart what differs in nothing else. `outcome` is good or bad once somebody knows, and `reason` says
     why it is bad. `at` (RFC 3339) and `by` tell who wished for it. `done` are the tasks that have succeeded.
+    With `carries` its nodes have the first addresses of their subnets, so that these can become a service address.
     """
 
     template: Mapping[str, Any]
@@ -50,6 +51,7 @@ class Revision:
     by: str = ""
     done: tuple[str, ...] = ()
     secrets: Mapping[str, str] = field(default_factory=dict)
+    carries: bool = False
 
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Revision:
@@ -57,7 +59,7 @@ class Revision:
         return cls(
             document["template"], document["imageId"], document["restart"], document["outcome"], document["reason"],
             document.get("at", ""), document.get("by", ""), tuple(document.get("done", ())),
-            document.get("secrets", {}),
+            document.get("secrets", {}), document.get("carries", False),
         )  # fmt: skip
 
     def document(self) -> dict[str, Any]:
@@ -67,6 +69,7 @@ class Revision:
             "outcome": self.outcome, "reason": self.reason, "at": self.at, "by": self.by,
             **({"done": list(self.done)} if self.done else {}),
             "secrets": dict(self.secrets),
+            **({"carries": True} if self.carries else {}),
         }  # fmt: skip
 
 

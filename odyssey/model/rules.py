@@ -227,7 +227,12 @@ def _frozen_faults(old: Network, new: Network, nodes: int) -> Iterator[Fault]:
     run = "node runs" if nodes == 1 else "nodes run"
     empty = f'"scale": {{"min": 0, "max": {old.scale.max}, "count": 0}}'
     for field, read in _FROZEN.items():
-        if read(old) != read(new):
+        if field == "service" and old.service is None and new.service is not None:
+            if new.wakes or not new.service.addresses().items() <= new.first.addresses().items():
+                expected = f'the first address of the subnet ("service": {{}}) and no scaling to 0, while {nodes} {run}'
+                expected += f"; else first scale the network to 0: apply it with {empty} and without this change"
+                yield fault(network_path(new.name, field), read(new), expected)
+        elif read(old) != read(new):
             yield fault(
                 network_path(new.name, field),
                 read(new),

@@ -275,7 +275,10 @@ class Snapshot:
             old = Network.parse(network.platform, network.name, {**kept, **revision.template}, network.served)
             # How long a start takes depends on the data too, which is the same for every revision.
             health = {**old.health, "deadline": max(old.health["deadline"], network.health["deadline"])}
-            network = replace(old, health=health, image_id=revision.image_id, secret_versions=revision.secrets)
+            network = replace(
+                old, health=health, image_id=revision.image_id, secret_versions=revision.secrets,
+                carries=revision.carries,
+            )  # fmt: skip
         self._made[name] = replace(network, revision=number)
         return self._made[name]
 

@@ -152,6 +152,7 @@ def node_spec(
     """All that an agent needs to start a node."""
     fabric = inventory.fabric
     attachments = inventory.hosts[node.host].attachments
+    service = network.service or (network.first if network.carries else None)
     cpus = {"cpus": network.cpu_limit} if network.cpu_limit is not None else {}
     return {
         "node": node.name,
@@ -159,7 +160,7 @@ def node_spec(
         "network": node.network,
         "address": str(node.address),
         **_address6(node),
-        **({"serviceAddresses": list(network.service.addresses().values())} if network.service is not None else {}),
+        **({"serviceAddresses": list(service.addresses().values())} if service is not None else {}),
         "mac": node.mac,
         "image": node.image,
         "imageId": node.image_id,

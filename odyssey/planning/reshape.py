@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from copy import deepcopy
 from dataclasses import replace
 from typing import Any
@@ -27,11 +27,12 @@ Intents = Mapping[str, Mapping[str, Any]]
 _OPENING = ("dependsOn", "exposedTo", "reaches", "peers")
 
 
-def between(before: Platform | None, wanted: Platform) -> Platform:
+def between(before: Platform | None, wanted: Platform, gaining: Container[str] = ()) -> Platform:
     """The platform while it changes from `before` to `wanted`: everything that either of them allows.
 
     Networks that go are kept until their nodes are gone, and what is closed stays open until the new way serves. If the
     dependencies of both together had a cycle, those that go are closed at once. Doing it again changes nothing.
+    The networks `gaining` have no service address yet: their old nodes would not answer there.
     """
     if before is None:
         return wanted
@@ -41,6 +42,8 @@ def between(before: Platform | None, wanted: Platform) -> Platform:
     for name, network in networks.items():
         for part in _OPENING:
             _widen(network, old.get(name, {}), part)
+        if network_key(wanted.name, name) in gaining:
+            del network["service"]
     networks |= {name: deepcopy(network) for name, network in old.items() if name not in networks}
     if cycles({name: _ordered(network) for name, network in networks.items()}):
         for name, network in wanted.document["networks"].items():
@@ -89,18 +92,19 @@ def _both(new: Mapping[str, Any] | None, old: Mapping[str, Any]) -> dict[str, An
 
 
 def store_platform(
-    builder: Builder, platform: Platform, *, later: Platform | None = None, counts: bool = False
-) -> None:
+    builder: Builder, platform: Platform, *, later: Platform | None = None, counts: bool = False,
+    gaining: Container[str] = (),
+) -> None:  # fmt: skip
     """Append the transaction that makes `platform` the stored document, if it is not; with `counts` also for counts.
 
-    `later` is what it becomes once the nodes of changed networks are replaced.
+    `later` is what it becomes once the nodes of changed networks are replaced; those `gaining` then get a service.
     """
     now = builder.now
     before = now.platforms.get(platform.name)
     keys = [network_key(platform.name, name) for name in platform.networks]
     order = ADD if before is None or _opens(before, platform) else NARROW
     draft = Draft(f"{'add' if before is None else 'change'} platform {platform.name}", order)
-    revise(builder, draft, platform)
+    revise(builder, draft, platform, gaining)
     if now.wanted.get(platform.name) != later:
         draft.change(wanted_document(platform.name), later.document if later is not None else None)
     stray = counts and any(now.networks[key].count != builder.counts[key] for key in keys)

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -12,7 +12,7 @@ from odyssey.model.naming import revision_document, rollout_document
 from odyssey.model.platform import Network, Platform
 from odyssey.model.revisions import BAD, CANARY, DONE, FAILED, RUNNING, Revision, Rollout, in_short, template_of
 from odyssey.model.snapshot import Snapshot
-from odyssey.model.state import STANDBY
+from odyssey.model.state import DRAINING, STANDBY
 from odyssey.planning.builder import Builder
 from odyssey.planning.images import image_of, is_shared, known_images, loaded_image, meaning, overruled, resolve_image
 from odyssey.planning.operations import Draft, listed
@@ -24,11 +24,11 @@ KEPT = 10
 """Revisions of a network that can be gone back to, besides those that its nodes have."""
 
 
-def revise(builder: Builder, draft: Draft, platform: Platform) -> None:
+def revise(builder: Builder, draft: Draft, platform: Platform, gaining: Container[str] = ()) -> None:
     """Let a transaction store what the nodes of changed networks shall be made from.
 
     Nodes that stand keep what they have: the orchestrator replaces them afterwards. Raises PlanRefused for what was
-    tried and found bad, unless it shall be tried again.
+    tried and found bad, unless it shall be tried again. The networks `gaining` get a service address after that.
     """
     faults: list[Fault] = []
     for network in platform.networks.values():
@@ -40,7 +40,7 @@ def revise(builder: Builder, draft: Draft, platform: Platform) -> None:
             first = Revision(template, meaning(network.image, builder.now), secrets=versions(builder.now, network))
             draft.change(revision_document(network.key, 1), first.document())
             continue
-        new = _revision(builder.now, network, template)
+        new = _revision(builder.now, network, template, carries=network.key in gaining)
         try:
             _change(builder, draft, network, new)
         except PlanRefused as refused:
@@ -55,10 +55,24 @@ def replaced(now: Snapshot, platform: Platform) -> frozenset[str]:
     for network in platform.networks.values():
         if network.key in now.networks and _is_tried(now, network):
             template = template_of(platform.document["networks"][network.name])
-            new = _revision(now, network, template)
+            new = _revision(now, network, template, carries=gains_service(now, network))
             if now.rollout(network.key).active or _same(now, network, new) != now.rollout(network.key).wanted:
                 keys.add(network.key)
+            if new.carries and not _all_carry(now, network.key):
+                keys.add(network.key)
     return frozenset(keys)
+
+
+def gains_service(now: Snapshot, network: Network) -> bool:
+    """Whether a network gets a service address while it has nodes. A node is given its addresses only at its start."""
+    old = now.network(network.key)
+    return network.service is not None and old is not None and old.service is None and _is_tried(now, old)
+
+
+def _all_carry(now: Snapshot, key: str) -> bool:
+    """Whether each node that may get slots would answer at a new service address."""
+    made = (now.definition(node) for node in now.nodes_of(key) if node.phase != DRAINING)
+    return all(one is not None and one.carries for one in made)
 
 
 def _is_tried(now: Snapshot, network: Network) -> bool:
@@ -88,11 +102,11 @@ def renew(builder: Builder, draft: Draft, key: str, secret: str, version: str) -
     _change(builder, draft, made, new)
 
 
-def _revision(now: Snapshot, network: Network, template: Mapping[str, Any]) -> Revision:
+def _revision(now: Snapshot, network: Network, template: Mapping[str, Any], *, carries: bool) -> Revision:
     """What the nodes of a network that exists shall be made from, by its document as it becomes."""
     found = now.revision(network.key, now.rollout(network.key).wanted)
     restart = found.restart if found is not None else 0
-    return Revision(template, _image(network, now), restart, secrets=versions(now, network))
+    return Revision(template, _image(network, now), restart, secrets=versions(now, network), carries=carries)
 
 
 def _image(network: Network, snapshot: Snapshot) -> str | None:
@@ -164,7 +178,7 @@ def _same(now: Snapshot, network: Network, new: Revision) -> int | None:
         assert made is not None
         image, restart = image_of(made, now), stored.restart if stored is not None else 0
         same_image = image is None or new.image_id in (None, image)
-        if same_image and (made.recipe, restart, made.secret_versions) == recipe:
+        if same_image and (made.recipe, restart, made.secret_versions) == recipe and made.carries >= new.carries:
             return number
     return None
 

@@ -82,11 +82,14 @@ def _spared(before: Snapshot, after: Snapshot) -> Iterator[Change]:
 
 
 def _put_off(snapshot: Snapshot, wanted: Platform) -> Iterator[Change]:
-    """What a document takes away once nodes are replaced: no step of its plan does that, but odysseyd afterwards."""
+    """What a document changes once nodes are replaced: no step of its plan does that, but odysseyd afterwards."""
     standing = snapshot.platforms[wanted.name]
     leaving = [network for name, network in sorted(standing.networks.items()) if name not in wanted.networks]
     for network in leaving:
         yield Change("-", "network", network.key, _network_text((network, snapshot.networks[network.key].count)))
+    for name, network in sorted(wanted.networks.items()):
+        if network.service is not None and standing.networks.get(name, network).service is None:
+            yield Change("+", "service", network.key, ", ".join(network.service.addresses().values()))
     for kind, word in _OPENINGS:
         yield from _compare(word, _intents(snapshot, kind, [standing]), _intents(snapshot, kind, [wanted]), _ports_text)
     for network in leaving:

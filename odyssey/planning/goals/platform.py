@@ -25,7 +25,7 @@ from odyssey.planning.images import known_images, loaded_image
 from odyssey.planning.nodes import grow, keep_standby, keys_of, network_tiers, retire, settle, shrink
 from odyssey.planning.operations import RETIRE, Draft
 from odyssey.planning.reshape import between, store_platform
-from odyssey.planning.revise import replaced
+from odyssey.planning.revise import gains_service, replaced
 from odyssey.planning.sharing import require_near
 from odyssey.planning.steps import Fetch, PlanRefused, WatchStep
 from odyssey.planning.targets import Target, to_count
@@ -68,7 +68,7 @@ class ApplyGoal(Goal):
             _make_way(builder, [network.key for network in leaving])
             builder.counts |= {network.key: 0 for network in leaving}
         _pull_first(builder, [one for one in wanted.networks.values() if one.key in rolling])
-        meanwhile = between(before, wanted)
+        meanwhile = between(before, wanted, gaining := _gaining(builder, wanted, rolling))
         aside = _unconcerned(builder, before, wanted).difference(rolling)
         own = {one.key for one in wanted.networks.values() if one.key in aside and wanted.automatic(one)}
 
@@ -80,7 +80,7 @@ class ApplyGoal(Goal):
 
         moves = any(not target(network).reached for network in meanwhile.networks.values())
         moves = moves or any(builder.now.standby(network.key) for network in leaving)
-        store_platform(builder, meanwhile if moves or rolling else wanted)
+        store_platform(builder, meanwhile if moves or rolling else wanted, gaining=gaining)
         # The order follows the dependencies of both documents: those that go still bind nodes that run.
         tiers = network_tiers(meanwhile)
         grow(builder, [[network for network in tier if network not in leaving] for tier in tiers], target)
@@ -154,6 +154,14 @@ def _require_possible(now: Snapshot, wanted: Platform) -> None:
         raise PlanRefused(*faults)
     for network in (one for one in wanted.networks.values() if one.shares):
         require_near(now, network)
+
+
+def _gaining(builder: Builder, wanted: Platform, rolling: Container[str]) -> list[str]:
+    """The networks whose service address has to wait for their new nodes; the plan tells of them."""
+    keys = [one.key for one in wanted.networks.values() if one.key in rolling and gains_service(builder.now, one)]
+    text = "gets its service address once its nodes are replaced; then restart users that look its name up only once"
+    builder.notes += [f"{key} {text}" for key in keys]
+    return keys
 
 
 def _related(now: Snapshot, wanted: Platform) -> set[str]:

@@ -228,7 +228,6 @@ FROZEN: list[tuple[str, Any]] = [
     ("subnet", "172.16.31.0/24"),
     ("vlan", 131),
     ("subnet6", "fd00:0:0:30::/64"),
-    ("service", {"address": "172.16.30.1"}),
 ]
 
 

@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""A service address for a network that has nodes."""
+
+from __future__ import annotations
+
+from ipaddress import IPv4Network
+
+import pytest
+
+from odyssey.planning.documents import node_spec
+from odyssey.planning.goals import plan
+from odyssey.planning.goals.rollouts import RevisionGoal
+from odyssey.planning.steps import PlanRefused
+from tests.unit.deciding.cluster import Cluster
+from tests.unit.planning.wishes import apply_platform
+from tests.unit.planning.worlds import Json, running, shop
+
+
+def served(name: str, place: int = 1) -> Json:
+    document = shop()
+    network = document["networks"][name]
+    network["service"] = {"address": str(IPv4Network(network["subnet"])[place])}
+    return document
+
+
+@pytest.mark.parametrize("name", ["app", "db"])
+def test_it_serves_once_all_nodes_have_it(name: str) -> None:
+    cluster, key = Cluster(world := running()), f"shop/{name}"
+    for _ in range(2):
+        world.wish(apply_platform(served(name)))
+    made, inventory = world.state.made(key, 2), world.state.inventory
+    assert made is not None and inventory is not None
+    spec = node_spec(world.state.admitted(key)[0], made, inventory, {})
+    for _ in range(60):
+        assert f"service/{key}" not in world.intent or cluster.revisions(name) == {2}
+        cluster.go(1)
+    cluster.settle()
+    service = world.intent[f"service/{key}"]
+    assert spec["serviceAddresses"] == [service["address"]]
+    assert set(service["slots"]) == {node.name for node in world.state.admitted(key)}
+    world.wish(apply_platform(served(name)))
+    assert world.state.rollout(key).newest == 2 and not world.state.wanted
+
+
+def test_it_does_not_come_after_an_undo() -> None:
+    cluster = Cluster(world := running())
+    world.wish(apply_platform(served("app")))
+    cluster.go(3)
+    world.reach(RevisionGoal("shop", "app", 1))
+    cluster.settle()
+    assert cluster.revisions() == {1} and "service/shop/app" not in world.intent
+
+
+def test_one_that_a_node_could_get_meanwhile_is_refused() -> None:
+    with pytest.raises(PlanRefused, match="the first address of the subnet"):
+        running().wish(apply_platform(served("app", 12)))
+
+
+def test_it_cannot_go_while_nodes_run() -> None:
+    cluster = Cluster(world := running())
+    world.wish(apply_platform(served("app")))
+    cluster.settle()
+    with pytest.raises(PlanRefused, match="the same for all nodes"):
+        world.wish(apply_platform(shop()))
+
+
+def test_the_plan_names_it() -> None:
+    state = running().state
+    changes = plan(state, apply_platform(served("app")).goal(state)).changes
+    assert [one.detail.endswith(".1; after the update") for one in changes if one.kind == "service"] == [True]
