@@ -83,10 +83,13 @@ def ceilings(platform: Platform) -> Iterator[str]:
 
 
 def doubts(platform: Platform) -> Iterator[str]:
-    """Notes on thresholds that may be right, and mostly are not."""
+    """Notes on ways to scale that may be right, and mostly are not."""
     for network in platform.networks.values():
         if network.wakes and network.peers and not network.stateful:
             yield f"{network.key} loses all that its members hold whenever it sleeps: give it volumes, or scale.min 1"
+        if network.service is not None and network.own_paths and network.scale.max > 1 and not network.peers:
+            split = f"each node of {network.key} has other data in {', '.join(network.own_paths)}"
+            yield f'{split}, and its service address leads to any of them: keep scale.max 1, or use a "shared" volume'
         for one in network.thresholds:
             if one.metric.startswith(APP) and "port" not in (network.metrics or {}) and network.control is None:
                 source = "without metrics.port or control only an agent's own source can tell it"

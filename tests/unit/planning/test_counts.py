@@ -160,3 +160,12 @@ def test_an_apply_that_allows_new_volumes_wakes_and_one_without_thresholds_frees
     del document["networks"]["app"]["thresholds"]
     (world := asleep()).wish(apply_platform(document))
     assert not world.state.networks[APP].returning
+
+
+@pytest.mark.parametrize(("most", "volume", "told"), [(2, {}, True), (1, {}, False), (2, {"shared": "all"}, False)])
+def test_one_address_for_nodes_with_different_data_is_told(most: int, volume: Json, told: bool) -> None:
+    document = changed(scaling(CPU), volumes={"/data": volume}, service={}, scale={"min": 1, "max": most})
+    del document["networks"]["app"]["thresholds"]
+    state = snapshot()
+    notes = plan(state, apply_platform(document).goal(state)).notes
+    assert any("has other data in /data" in note for note in notes) is told
