@@ -233,11 +233,12 @@ def _frozen_faults(old: Network, new: Network, nodes: int) -> Iterator[Fault]:
                 expected += f"; else first scale the network to 0: apply it with {empty} and without this change"
                 yield fault(network_path(new.name, field), read(new), expected)
         elif read(old) != read(new):
+            keep = 'keep "service": {}, or ' if field == "service" else ""
             yield fault(
                 network_path(new.name, field),
                 read(new),
                 f"{read(old)}, with which {nodes} {run}: it is the same for all nodes; "
-                f"first scale the network to 0: apply it with {empty} and without this change",
+                f"{keep}first scale the network to 0: apply it with {empty} and without this change",
             )
 
 

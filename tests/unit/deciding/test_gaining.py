@@ -60,7 +60,7 @@ def test_it_cannot_go_while_nodes_run() -> None:
     cluster = Cluster(world := running())
     world.wish(apply_platform(served("app")))
     cluster.settle()
-    with pytest.raises(PlanRefused, match="the same for all nodes"):
+    with pytest.raises(PlanRefused, match='the same for all nodes; keep "service"'):
         world.wish(apply_platform(shop()))
 
 
