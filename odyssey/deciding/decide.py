@@ -25,9 +25,9 @@ from odyssey.model.state import ADMITTED, DRAINING, RUN, STANDBY, TASK, NodeStat
 from odyssey.planning.documents import neighbours, node_spec, reachable, told
 from odyssey.planning.goals import (
     AdmitGoal,
-    ApplyGoal,
     CloseGoal,
     FenceGoal,
+    FinishGoal,
     Goal,
     ReleaseGoal,
     RetireGoal,
@@ -38,7 +38,7 @@ from odyssey.planning.goals import (
     TellGoal,
     WithdrawGoal,
 )
-from odyssey.planning.revise import replaced
+from odyssey.planning.revise import departed
 from odyssey.planning.targets import fresh
 from rdmp.texts import plural
 
@@ -438,7 +438,7 @@ def _closed(outlook: Outlook) -> Iterator[Decision]:
         whole = all(len(state.admitted(key)) >= state.networks[key].count for key in keys)
         if not keys or not whole or any(state.rollout(key).state != DONE for key in keys) or held & state.reserved:
             continue
-        if replaced(state, platform):
+        if departed(state, platform):
             continue  # its update was undone, and would come again with the document
         reason = f"the old nodes of {name} have gone, and what only they needed can be closed"
-        yield Decision(ApplyGoal(platform.document, {}), reason, f"close {name}")
+        yield Decision(FinishGoal(platform.document, {}), reason, f"close {name}")

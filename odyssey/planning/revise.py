@@ -75,6 +75,22 @@ def _all_carry(now: Snapshot, key: str) -> bool:
     return all(one is not None and one.carries for one in made)
 
 
+def departed(now: Snapshot, platform: Platform) -> frozenset[str]:
+    """As `replaced`, for a document that was applied before, and without asking hosts what its tags mean."""
+    return replaced(now, platform) | {one.key for one in platform.networks.values() if _went_back(now, one)}
+
+
+def _went_back(now: Snapshot, network: Network) -> bool:
+    """Whether a later image than the wanted one has come under a name that only hosts know."""
+    key = network.key
+    if key not in now.networks or loaded_image(network.image, now) is not None:
+        return False
+    made = {number: now.made(key, number) for number in now.numbers(key)}
+    images = {number: one.image_id for number, one in made.items() if one and one.recipe == network.recipe}
+    earlier = list(dict.fromkeys(filter(None, images.values())))[:-1]
+    return images.get(now.rollout(key).wanted) in earlier
+
+
 def _is_tried(now: Snapshot, network: Network) -> bool:
     """Whether a new revision has to prove itself: the network has nodes, or is woken for it.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Collection, Container, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from odyssey.model.faults import by_path, fault, network_path
@@ -112,6 +112,24 @@ class ApplyGoal(Goal):
             and f"platform/{self.platform}" in after
             and not any(key.startswith("node/") and node["platform"] == self.platform for key, node in after.items())
         )
+
+
+@dataclass(frozen=True)
+class FinishGoal(ApplyGoal):
+    """What only old nodes needed is closed. An image that hosts have got under a tag since the apply does not count."""
+
+    kind = "finish"
+
+    def plan(self, builder: Builder) -> Iterable[str]:
+        wanted = Platform.parse(self.document)
+        changed = replaced(builder.now, wanted)
+        tags = {one.image for one in wanted.networks.values() if one.key in changed}
+        holdings = {
+            host: replace(held, images={name: image for name, image in held.images.items() if name not in tags})
+            for host, held in builder.now.holdings.items()
+        }
+        builder.now = replace(builder.now, holdings=holdings)
+        return super().plan(builder)
 
 
 @dataclass(frozen=True)

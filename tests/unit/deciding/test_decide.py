@@ -13,6 +13,7 @@ from odyssey.deciding.canary import Answers
 from odyssey.deciding.decide import STEADY_SECONDS, Decisions, decide
 from odyssey.deciding.needs import HELD
 from odyssey.deciding.outlook import NodeSeen
+from odyssey.model.holdings import Holdings
 from odyssey.model.revisions import BAD, DONE, FAILED, PAUSED, UNDOING
 from odyssey.planning.goals import (
     HostGoal,
@@ -409,5 +410,32 @@ def test_each_try_of_a_node_with_data_has_twice_the_time_to_recover(cluster: Clu
 
 def test_a_watch_compares_a_document_with_the_revisions_once_for_all_networks(cluster: Cluster) -> None:
     state = replace(cluster.world.state, wanted=cluster.world.state.platforms)
-    with patch("odyssey.planning.watching.replaced", return_value=()) as compared:
+    with patch("odyssey.planning.watching.departed", return_value=()) as compared:
         assert len(stands(state, WatchStep(dict.fromkeys(state.networks, 1)), {})) > compared.call_count == 1
+
+
+@pytest.mark.parametrize("meanwhile", ["undone", "undone and restarted", "built once more"])
+def test_the_closing_of_old_ports_brings_no_image_that_hosts_have_under_the_tag(meanwhile: str) -> None:
+    def build(number: int) -> None:
+        ids = [f"sha256:{n:064x}" for n in range(number + 1)]
+        held = Holdings({"demo:1": ids[-1], **{one: one for one in ids}})
+        world.state = replace(world.state, holdings=dict.fromkeys(world.state.holdings, held))
+
+    def look() -> Any:  # as odysseyd does, which asks hosts only for a plan
+        return replace(found := Cluster.look(cluster), state=replace(found.state, holdings={}))
+
+    cluster = Cluster(world := running(platform({"app": network(1, count=3, peers=opening(1))})))
+    build(1)
+    world.wish(apply_platform(platform({"app": network(1, count=3, peers=opening(2))})))
+    cluster.go(3)
+    if undone := meanwhile.startswith("undone"):
+        world.reach(RevisionGoal("shop", "app", 1))
+    else:
+        build(2)
+    if meanwhile.endswith("restarted"):
+        world.reach(RestartGoal("shop", "app", 1))
+    asked = world.state.rollout("shop/app").to
+    with patch.object(cluster, "look", look):
+        cluster.settle()
+    assert cluster.revisions() == {asked}
+    assert bool(world.state.wanted) == bool(left_open(look().state)) == undone
