@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import importlib
+import logging
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -16,6 +17,7 @@ from odyssey.state.sqlite import SqliteStore
 from odyssey.state.store import Set, Store, StoreUnusableError
 from rdmp.settings import ConfigError
 
+_log = logging.getLogger(__name__)
 _DATABASES = {  # by scheme: the module, which is named as its extra is, and the class
     "postgresql": ("postgres", "Postgres"), "postgres": ("postgres", "Postgres"),
     "mongodb": ("mongodb", "MongoDB"), "mongodb+srv": ("mongodb", "MongoDB"),
@@ -49,14 +51,14 @@ def make_database(url: str, password_file: Path | None, timeout: float) -> Datab
         except OSError as error:
             raise ConfigError(f"[store] url: {option} {file} cannot be read: {error.strerror}") from error
     extra, name = found
-    password = _password(password_file) if password_file else None
+    password = _Password(password_file) if password_file else lambda: None
     try:
         kind: Callable[..., Database] = getattr(importlib.import_module(f"odyssey.state.shared.{extra}"), name)
         return kind(url, password, timeout)
     except ImportError as error:
         raise ConfigError(f"[store] url: {error}; install the extra: pip install 'odyssey-sdmi[{extra}]'") from error
     except ValueError as error:
-        hint = "; name a password_file" if password is None and "password" in str(error) else ""
+        hint = "; name a password_file" if password_file is None and "password" in str(error) else ""
         raise ConfigError(f"[store] url: {error}{hint}") from error
 
 
@@ -70,6 +72,22 @@ async def require_own(store: Store, cluster: str, *, claim: bool = False) -> Non
             f"the store belongs to the cluster {found.value['name']}, and this odysseyd to {cluster}; "
             "give each cluster a database of its own"
         )
+
+
+class _Password:
+    """What the file says now; while it cannot be used, what it said last. Raises ConfigError when it is made."""
+
+    def __init__(self, path: Path) -> None:
+        self._path, self._last, self._told = path, _password(path), False
+
+    def __call__(self) -> str:
+        try:
+            self._last, self._told = _password(self._path), False
+        except ConfigError as error:
+            if not self._told:
+                _log.warning("%s; the password from before is used", error)
+            self._told = True
+        return self._last
 
 
 def _password(path: Path) -> str:

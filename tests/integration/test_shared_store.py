@@ -9,6 +9,7 @@ import shutil
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
+import pymongo
 import pytest
 
 from lab.databases import PostgreSQL, Servers
@@ -303,3 +304,26 @@ async def test_a_password_that_others_may_read_is_refused(tmp_path: Path) -> Non
     file.chmod(0o640)
     with pytest.raises(ConfigError, match="chmod 600"):
         await Stores(tmp_path, "postgresql://db1/odyssey", password_file=file).opened()
+
+
+async def test_a_new_password_counts_without_a_restart(tmp_path: Path, url: str, guarded: PostgreSQL) -> None:
+    if url.startswith("mongodb"):
+        async with pymongo.AsyncMongoClient[dict[str, object]](url) as client:
+            await client.get_default_database().command("createUser", "odyssey", pwd="p@ss/ word", roles=["readWrite"])
+        url = url.replace("://", "://odyssey@")
+    else:
+        url = f"postgresql://odyssey@127.0.0.1:{guarded.ports[0]}/odyssey?sslmode=require"
+    (file := tmp_path / "password").touch(0o600)
+    file.write_text("old")
+    database = make_database(url, file, PATIENCE)
+    try:
+        file.chmod(0o644)  # the password from before is used
+        with pytest.raises(AwayError, match="uthentication failed"):
+            await database.create()
+        file.chmod(0o600)
+        file.write_text("p@ss/ word")
+        with contextlib.suppress(AwayError):  # a refusal may be what makes it look
+            await database.create()
+        await database.create()
+    finally:
+        await database.close()

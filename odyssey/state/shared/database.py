@@ -79,6 +79,7 @@ class Database(ABC):
     messages: an orchestrator that freezes would keep all others out.
 
     It is made as `Kind(url, password, timeout)`, which connects to nothing and raises ValueError for a wrong `url`.
+    `password()` tells the present password, or None; it may have changed when a connection is made.
     """
 
     KIND: ClassVar[str]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import zlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import Any
 
 import pymongo
@@ -23,6 +23,7 @@ from odyssey.state.chain import AuditRow
 from odyssey.state.shared.database import AUDIT_ROWS, BULK, EMPTIED, AwayError, Database, Entry, Position, RefusedError
 
 _HEAD = {"_id": "head"}
+_AUTHENTICATION_FAILED = 18  # of MongoDB's error codes
 _PART = 4_000_000  # bytes of a snapshot in one document
 _LARGEST = 16_000_000  # a document may have 16 MiB
 
@@ -32,8 +33,12 @@ class MongoDB(Database):
 
     KIND = "mongodb"
 
-    def __init__(self, url: str, password: str | None, timeout: float) -> None:
+    def __init__(self, url: str, password: Callable[[], str | None], timeout: float) -> None:
         """Raises ValueError for a `url` that pymongo does not take, or that names no database."""
+        self._url, self._password, self._timeout = url, password, timeout
+        self._make_client(url, password())
+
+    def _make_client(self, url: str, password: str | None) -> None:
         options: dict[str, Any] = {"appname": "odysseyd", "connect": False, "retryWrites": False}
         options |= {} if password is None else {"password": password}
         options |= {} if "tls=" in url or "ssl=" in url else {"tls": True}
@@ -49,10 +54,10 @@ class MongoDB(Database):
             raise ValueError(str(error)) from error
         self._entries, self._snapshots = database.odyssey_entry, database.odyssey_snapshot
         self._audit = database.odyssey_audit
-        self._timeout = timeout
+        self._used = password
 
-    @contextlib.contextmanager
-    def _request(self, times: int = 1) -> Iterator[None]:
+    @contextlib.asynccontextmanager
+    async def _request(self, times: int = 1) -> AsyncIterator[None]:
         try:
             with pymongo.timeout(times * self._timeout):
                 yield
@@ -61,10 +66,22 @@ class MongoDB(Database):
             if isinstance(error, pymongo.errors.BulkWriteError):
                 faults = error.details["writeErrors"] or error.details["writeConcernErrors"]
                 text = faults[0]["errmsg"]
+            if getattr(error, "code", None) == _AUTHENTICATION_FAILED:
+                await self._renew()
             raise AwayError(f"MongoDB: {text}") from error
 
+    async def _renew(self) -> None:
+        """A client keeps the password that it was made with."""
+        if (password := self._password()) != self._used:
+            old = self._client
+            try:
+                self._make_client(self._url, password)
+            except ValueError as error:
+                raise AwayError(f"MongoDB: {error}") from error
+            await self._close(old)
+
     async def create(self) -> None:
-        with self._request():
+        async with self._request():
             if await self._entries.find_one(_HEAD, {"n": True}) is None:
                 first = _document(Entry(0, "", "", "{}"))
                 await self._entries.update_one(_HEAD, {"$setOnInsert": first}, upsert=True)
@@ -75,19 +92,19 @@ class MongoDB(Database):
         return found
 
     async def head(self) -> Position:
-        with self._request():
+        async with self._request():
             return Position(**await self._head("n", "id"))
 
     async def append(self, entry: Entry) -> bool:
         new = _document(entry)
         if len(new["body"]) > _LARGEST:
             raise RefusedError(f"MongoDB: a commit of {len(new['body'])} bytes is too large for one document")
-        with self._request():
+        async with self._request():
             old = await self._head()
         if old["id"] != entry.prev:
             return False
         await self._file_audit(_entry(old))
-        with self._request():
+        async with self._request():
             # In this order, with one wait for the majority.
             result = await self._entries.bulk_write([
                 ReplaceOne({"_id": old["n"]}, old, upsert=True),
@@ -98,15 +115,15 @@ class MongoDB(Database):
     async def _file_audit(self, entry: Entry) -> None:
         rows = [ReplaceOne[Any]({"_id": row.n}, {"record": row.text}, upsert=True) for row in entry.audit]
         for start in range(0, len(rows), AUDIT_ROWS):  # all within one timeout might never succeed, and block the log
-            with self._request():
+            async with self._request():
                 await self._audit.bulk_write(rows[start : start + AUDIT_ROWS])
 
     async def probe(self) -> None:
-        with self._request():
+        async with self._request():
             await self._entries.update_one(_HEAD, {"$inc": {"probes": 1}})
 
     async def entries(self, first: int, limit: int) -> Sequence[Entry]:
-        with self._request(BULK):
+        async with self._request(BULK):
             head = await self._head()
             filed = self._entries.find({"_id": {"$gte": first, "$lt": head["n"]}})
             found = await filed.sort("_id").limit(limit).to_list()
@@ -116,7 +133,7 @@ class MongoDB(Database):
         if [entry.position for entry in await self.entries(position.n, 1)] != [position]:
             return
         parts = [snapshot[start : start + _PART] for start in range(0, len(snapshot), _PART)]
-        with self._request(BULK):
+        async with self._request(BULK):
             # In order, and counted down: a snapshot is whole when the part is there after which none is left.
             await self._snapshots.insert_many(
                 {**position._asdict(), "left": len(parts) - number, "parts": len(parts), "body": part}
@@ -126,7 +143,7 @@ class MongoDB(Database):
             await self._entries.delete_many({"_id": {"$lt": kept}})
 
     async def load(self) -> tuple[Position, bytes] | None:
-        with self._request(BULK):
+        async with self._request(BULK):
             if (last := await self._snapshots.find_one({"left": 0}, {"body": False}, sort=[("n", -1)])) is None:
                 return None
             parts = {part["left"]: part["body"] async for part in self._snapshots.find({"id": last["id"]})}
@@ -135,19 +152,22 @@ class MongoDB(Database):
         return Position(last["n"], last["id"]), b"".join(parts[left] for left in sorted(parts, reverse=True))
 
     async def audit(self, after: int, limit: int) -> Sequence[AuditRow]:
-        with self._request():
+        async with self._request():
             rows = {row.n: row.text for row in _entry(await self._head()).audit if row.n > after}
             async for row in self._audit.find({"_id": {"$gt": after}}).sort("_id").limit(limit):
                 rows[row["_id"]] = str(row.get("record"))
         return [AuditRow(*row) for row in sorted(rows.items())[:limit]]
 
     async def forget_audit(self, last: int) -> None:
-        with self._request(BULK):
+        async with self._request(BULK):
             await self._audit.delete_many({"_id": {"$lte": last}})
 
     async def close(self) -> None:
-        with contextlib.suppress(AwayError), self._request():
-            await self._client.close()
+        await self._close(self._client)
+
+    async def _close(self, client: pymongo.AsyncMongoClient[Any]) -> None:
+        with contextlib.suppress(PyMongoError, OSError), pymongo.timeout(self._timeout):
+            await client.close()
 
 
 def _document(entry: Entry) -> dict[str, Any]:

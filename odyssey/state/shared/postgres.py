@@ -69,7 +69,7 @@ DELETE FROM odyssey_entry WHERE n < %(kept)s AND EXISTS (SELECT FROM saved)
 class _Connection:
     """One connection, made anew after any fault."""
 
-    def __init__(self, parameters: Mapping[str, Any], timeout: float, on_fault: Callable[[], None]) -> None:
+    def __init__(self, parameters: Callable[[], dict[str, Any]], timeout: float, on_fault: Callable[[], None]) -> None:
         self._on_fault = on_fault
         self._cut = False
         self._parameters = parameters
@@ -84,7 +84,7 @@ class _Connection:
             try:
                 if self._connection is None or self._cut:
                     await self.close()
-                    self._connection = await psycopg.AsyncConnection.connect(autocommit=True, **self._parameters)
+                    self._connection = await psycopg.AsyncConnection.connect(autocommit=True, **self._parameters())
                     self._cut = False
                     self._connection.add_notice_handler(self._notice)
                     await self._bounded(self._connection, _SESSION, {"timeout": f"{self._timeout / 2:.3f}s"})
@@ -159,12 +159,16 @@ class Postgres(Database):
 
     KIND = "postgresql"
 
-    def __init__(self, url: str, password: str | None, timeout: float) -> None:
+    def __init__(self, url: str, password: Callable[[], str | None], timeout: float) -> None:
         """Raises ValueError for a `url` that libpq does not take."""
         try:
-            parameters = {**_DEFAULTS, **conninfo_to_dict(url, password=password)}
+            said = {**_DEFAULTS, **conninfo_to_dict(url)}
         except psycopg.Error as error:
             raise ValueError(str(error).strip()) from error
+
+        def parameters() -> dict[str, Any]:
+            return {**said, "password": password()}
+
         self._bulk = _Connection(parameters, BULK * timeout, lambda: None)
         self._quick = _Connection(parameters, timeout, self._bulk.cut)  # neither stays with a server that has gone
 
