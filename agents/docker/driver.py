@@ -24,6 +24,7 @@ from agents.docker.events import EventStream
 from agents.docker.gonelogs import GoneLogs
 from agents.docker.inside import DockerInside
 from agents.docker.node import NodeContainers, together
+from agents.docker.processes import is_alive
 from agents.docker.sandboxes import Sandboxes
 from agents.docker.volumes import Volumes, declared_volumes
 from agents.driver import (
@@ -229,10 +230,7 @@ class DockerDriver(HostDriver):
             done = workload is not None and workload.status not in _RUNNING and workload.exit_code == 0
             return Probe(done, "it has ended" if done else "it has not ended well yet")
         if spec.health is None:
-            if await self._paused(spec.node):
-                return _PAUSED
-            how = await self.ended(spec.node)
-            return Probe(how is None, how or "its process runs")
+            return await self._runs(spec.node)
 
         async def run(command: tuple[str, ...], timeout: float) -> tuple[int | None, str]:
             try:
@@ -261,6 +259,15 @@ class DockerDriver(HostDriver):
         if found.ok and spec.health.kind == "tcp" and await self._paused(spec.node):
             return _PAUSED  # the kernel accepts connections for it
         return found
+
+    async def _runs(self, node: str) -> Probe:
+        """The kernel is asked too: the engine does not learn of an end while the container's shim hangs."""
+        workload = await self._containers.find(node)
+        if workload is not None and workload.status == "paused":
+            return _PAUSED
+        if workload is not None and workload.running and is_alive(workload.pid, workload.id):
+            return Probe(True, "its process runs")
+        return Probe(False, await self.ended(node) or "its process has ended, though Docker says that it runs")
 
     async def _health_command(self, spec: NodeSpec) -> tuple[str, ...]:
         """The HEALTHCHECK of a node's image, which never changes under one id. Raises NodeFault."""

@@ -45,6 +45,14 @@ class Process:
             send(pid, self.container, number)
 
 
+def is_alive(pid: int, container: str) -> bool:
+    """Whether any thread of a container's process runs; the first one may end before the others."""
+    try:
+        return any(Process.find(int(one.name), container) for one in (_PROC / str(pid) / "task").iterdir())
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
 def send(pid: int, container: str, number: signal.Signals) -> None:
     """Send a signal to a process if it is of that container.
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
+import signal
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
 
+from agents.spec import NodeSpec
 from rdmp.participant import Refused
 from tests.integration.agent_support import (
     FABRIC_MAC,
@@ -140,3 +143,21 @@ async def test_a_mac_address_that_stays_in_use_is_explained(agent: Agent, monkey
             await agent.add("t1", spec)
     finally:
         run("ip", "link", "del", "left")
+
+
+async def test_a_process_whose_end_the_engine_has_missed_is_not_healthy(host: DockerHost, agent: Agent) -> None:
+    await agent.add("t1", spec := node_spec(health=None))
+    first = host.client.inspect_container("shop-app-1")["State"]["Pid"]
+
+    def fields() -> list[str]:
+        return Path(f"/proc/{first}/stat").read_text().rpartition(")")[2].split()
+
+    os.kill(shim := int(fields()[1]), signal.SIGSTOP)
+    try:
+        await until(lambda: ") T " in Path(f"/proc/{shim}/stat").read_text(), "the shim stands")
+        os.kill(first, signal.SIGKILL)
+        await until(lambda: fields()[0] == "Z", "its end")
+        found = await agent.driver.probe(NodeSpec.parse(spec))
+    finally:
+        os.kill(shim, signal.SIGCONT)
+    assert not found.ok and "though Docker says" in found.answer
