@@ -21,14 +21,22 @@ _log = logging.getLogger(__name__)
 
 
 async def set_modes(engine: DockerEngine, container: str, tmpfs: Mapping[str, Any]) -> dict[str, Any]:
-    """Return those of `tmpfs` that have no folder yet. One in a volume is data, and stays. Raises DockerError."""
+    """Return those of `tmpfs` that have no folder yet. Raises DockerError.
+
+    A folder that a volume has is data, and stays; one that it lacks is made.
+    """
     if not tmpfs or (document := await engine.inspect(container)) is None:
         return {}
     found, missing = Container.parse(document), {}
     for path, said in tmpfs.items():
         try:
-            if not await _in_a_volume(engine, found, path):
-                await _set_mode(engine, found, path, tmpfs_mode(said))
+            there, in_a_volume = await _nearest(engine, found, PurePosixPath(path))
+            if not in_a_volume:
+                # At the path itself, which the engine allows in a read-only container too. It would skip the name ".".
+                await _unpack(engine, found, path, {"/": tmpfs_mode(said)})
+            elif (new := PurePosixPath(path).relative_to(there)).parts:
+                above = dict.fromkeys(map(str, reversed(new.parents[:-1])), 0o755)
+                await _unpack(engine, found, str(there), {**above, str(new): tmpfs_mode(said)})
         except DockerError as error:
             if error.unreachable:
                 raise
@@ -37,6 +45,16 @@ async def set_modes(engine: DockerEngine, container: str, tmpfs: Mapping[str, An
             else:  # no reason to keep the node down: another runc does not need it
                 _log.warning("%s", error)
     return missing
+
+
+async def _nearest(engine: DockerEngine, container: Container, path: PurePosixPath) -> tuple[PurePosixPath, bool]:
+    """As much of a path as exists, and whether that lies in a volume."""
+    try:
+        return path, await _in_a_volume(engine, container, str(path))
+    except DockerError as error:
+        if not error.missing or path == path.parent:
+            raise
+        return await _nearest(engine, container, path.parent)
 
 
 async def _in_a_volume(engine: DockerEngine, container: Container, path: str) -> bool:
@@ -54,10 +72,12 @@ async def _resolved(engine: DockerEngine, container: Container, path: str) -> Pu
     return found
 
 
-async def _set_mode(engine: DockerEngine, container: Container, path: str, mode: int) -> None:
-    # Unpacked at the path itself, which the engine allows in a read-only container too. It would skip the name ".".
-    folder = tarfile.TarInfo("/")
-    folder.type, folder.mode = tarfile.DIRTYPE, mode
-    archive = folder.tobuf().ljust(tarfile.RECORDSIZE, b"\0")
+async def _unpack(engine: DockerEngine, container: Container, path: str, modes: Mapping[str, int]) -> None:
+    archive = b""
+    for name, mode in modes.items():
+        folder = tarfile.TarInfo(name)
+        folder.type, folder.mode = tarfile.DIRTYPE, mode
+        archive += folder.tobuf()
+    archive += bytes(tarfile.RECORDSIZE)
     what = f"set the mode of {path} in container {container.name}"
     await engine.run(what, lambda client: client.put_archive(container.id, path, archive))

@@ -175,14 +175,14 @@ async def test_a_task_votes_by_its_exit_code_and_leaves_nothing(agent: Agent) ->
 
 
 async def test_a_tmpfs_has_its_mode_over_a_folder_of_the_image_and_after_a_restart(agent: Agent) -> None:
-    tmpfs = {"/new/folder": {}, "/etc": {"mode": "0775"}}
+    tmpfs = {"/new/folder": {}, "/etc": {"mode": "0775"}, "/srv/data/new/folder": {}}
     volumes = [{"name": "shop-app-1-data", "path": "/srv/data"}]
     await agent.add("t1", node_spec(container={"tmpfs": tmpfs, "readOnly": True}, volumes=volumes))
     engine, modes = agent.driver._engine, ["stat", "-c", "%a", *tmpfs]
     first = await engine.execute("shop-app-1", modes, PATIENCE)
     await engine.run("restart it", lambda client: client.restart("shop-app-1", timeout=0))
     second = await engine.execute("shop-app-1", modes, PATIENCE)
-    assert first.output == second.output == "1777\n775\n"
+    assert first.output == second.output == "1777\n775\n1777\n"
 
 
 async def test_a_link_leads_the_mode_of_a_tmpfs_into_no_volume(agent: Agent) -> None:
