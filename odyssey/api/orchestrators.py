@@ -93,16 +93,18 @@ class Orchestrators:
             remedy = "start a second odysseyd on this store, or run `odysseyctl status` where one should be"
             yield Alarm(Severity.MINOR, f"orchestrator/{self._process.holder.name}", "no standby is connected", remedy)
         for one in standbys:
-            subject = f"orchestrator/{one.said['name']}"
+            name = one.said["name"]
+            subject = f"orchestrator/{name}"
             if "away" in one.said and standing.outage is None:
-                text = f"it cannot take over, for it does not reach the store: {one.said['away']}"
+                text = f"{name} cannot take over, for it does not reach the store: {one.said['away']}"
                 yield Alarm(Severity.MAJOR, subject, text, "look at its way to the database, and at its [store] url")
             yield from disk_alarm(one.said["name"], one.said.get("disk", {}))
             if "backupFails" in one.said:
                 text = f"{one.said['name']} writes no backup: {one.said['backupFails']}"
                 yield Alarm(Severity.MINOR, subject, text, "remove that cause; it is tried again every minute")
             if abs(one.ahead) > SKEW_SECONDS:
-                text = f"its clock is {abs(one.ahead):.0f} s {'ahead of' if one.ahead > 0 else 'behind'} the leader's"
+                side = "ahead of" if one.ahead > 0 else "behind"
+                text = f"the clock of {name} is {abs(one.ahead):.0f} s {side} the leader's"
                 yield Alarm(Severity.MINOR, subject, text, "set both by NTP: tokens, sessions and holds end by them")
 
     async def figures(self) -> Iterable[Metric]:

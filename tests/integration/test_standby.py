@@ -205,7 +205,7 @@ async def tells_what_standbys_report(leader: Orchestrator) -> None:
         await client.connect(servers(leader.address), pki_files(leader.folder / "pki"))
         await client.call("standby.report", said)
         alarms = str(await leader.ask("alarm.list"))
-    assert all(text in alarms for text in ("7 is gone", "cannot take over", "behind the leader's"))
+    assert all(text in alarms for text in ("7 is gone", "o3 cannot take over", "clock of o3", "behind the leader's"))
     await leader.shows(lambda status: len(status["orchestrators"]) == 2)
 
 
