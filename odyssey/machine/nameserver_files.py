@@ -25,6 +25,10 @@ NEGATIVE_TTL = 5
 """Seconds for which a resolver may remember that a name did not exist (RFC 2308, 4)."""
 OUTSIDE_RATE = 100
 """Questions a second by UDP from one /24 or /56 outside; more are sent to TCP, which no forged sender can use."""
+INSIDE_RATE = 500
+"""Questions a second by UDP for our zones from one address inside; more are sent to TCP."""
+BACKEND_QUEUE = 1000
+"""Questions that may wait in PowerDNS."""
 RETURN_RATE = 100
 """Questions a second for the world's names from an address by which a resolver of `forward` may hand them back."""
 CONNECTIONS = 100
@@ -119,6 +123,8 @@ default-soa-content={site.host} hostmaster.{site.zone} 1 3600 600 604800 {NEGATI
 # only dnsdist asks, so every client looks like this machine
 local-address={places.loopback}:{BACKEND_PORTS[view]}
 max-tcp-connections={BACKEND_CONNECTIONS}
+# further questions are dropped; at 5,000 that wait it would end
+overload-queue-length={BACKEND_QUEUE}
 disable-axfr=yes
 server-id={view}
 version-string=anonymous
@@ -177,7 +183,9 @@ addAction(OrRule({{NotRule(OpcodeRule(DNSOpcode.Query)), QTypeRule(DNSQType.AXFR
 {_no_circle(site)}
 -- the DS record of a zone is its parent's (RFC 4035, 3.1.4.1)
 addAction(AndRule({{inside, RDRule(), QTypeRule(DNSQType.DS), OrRule({{{apexes}}})}}), {world})
-addAction(AndRule({{inside, makeRule({{{_texts(site.zones(INSIDE))}}})}}), PoolAction('{INSIDE}'))
+local ours = AndRule({{inside, makeRule({{{_texts(site.zones(INSIDE))}}})}})
+addAction(AndRule({{ours, TCPRule(false), MaxQPSIPRule({INSIDE_RATE}, 32, 128)}}), TCAction())
+addAction(ours, PoolAction('{INSIDE}'))
 -- a name without a dot, such as `db`, is that of somebody's /etc/hosts, and none of the world's business
 local dotless = AndRule({{QNameLabelsCountRule(2, 127), OrRule({{QTypeRule(DNSQType.A), QTypeRule(DNSQType.AAAA)}})}})
 addAction(AndRule({{inside, dotless}}), RCodeAction(DNSRCode.NXDOMAIN, {{ra=true}}))

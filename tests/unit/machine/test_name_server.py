@@ -69,3 +69,9 @@ def test_a_question_that_a_resolver_hands_back_does_not_go_round_for_ever() -> N
 
 def test_a_resolver_that_is_back_is_asked_by_a_new_socket() -> None:
     assert "reconnectOnUp=true" in dnsdist_conf(site_of(TOLD | {"forward": "10.0.0.1"}), Places())
+
+
+def test_a_burst_of_questions_does_not_end_powerdns() -> None:
+    assert "\noverload-queue-length=1000\n" in pdns_conf(site_of(TOLD), Places(), "outside")
+    before = dnsdist_conf(site_of(TOLD), Places()).partition("PoolAction('inside')")[0]
+    assert "{ours, TCPRule(false), MaxQPSIPRule(500, 32, 128)}), TCAction()" in before
