@@ -163,6 +163,9 @@ def dnsdist_conf(site: Site, places: Places) -> str:
         for one in site.forward
     ]
     world = "PoolAction('world')" if site.forward else "refuse"
+    if len(site.forward) > 1:
+        servers.append(_prefer_resolving(site))
+        world = "LuaAction(forward)"
     apexes = ", ".join(f"QNameRule('{zone}')" for zone in site.zones(INSIDE))
     newline = "\n"
     return f"""\
@@ -195,6 +198,22 @@ addAction(AndRule({{TCPRule(false), MaxQPSIPRule({OUTSIDE_RATE}, 24, 56)}}), TCA
 addAction(makeRule('{site.zone}'), PoolAction('{OUTSIDE}'))
 addAction(AllRule(), refuse)
 """
+
+
+def _prefer_resolving(site: Site) -> str:
+    """The pool `world` keeps a resolver that refuses all, or knows only `localhost`; some have no way to the root."""
+    check = "pool='resolving', checkName='.', checkType='NS', mustResolve=true, reconnectOnUp=true"
+    servers = "".join(f"  newServer{{address='{_at(one, DNS_PORT)}', {check}}},\n" for one in site.forward)
+    return f"""\
+-- while some resolvers know the root, only those are asked
+local resolving = {{
+{servers}}}
+local function forward()
+  for _, one in ipairs(resolving) do
+    if one:isUp() then return DNSAction.Pool, 'resolving' end
+  end
+  return DNSAction.Pool, 'world'
+end"""
 
 
 def _no_circle(site: Site) -> str:

@@ -75,3 +75,9 @@ def test_a_burst_of_questions_does_not_end_powerdns() -> None:
     assert "\noverload-queue-length=1000\n" in pdns_conf(site_of(TOLD), Places(), "outside")
     before = dnsdist_conf(site_of(TOLD), Places()).partition("PoolAction('inside')")[0]
     assert "{ours, TCPRule(false), MaxQPSIPRule(500, 32, 128)}), TCAction()" in before
+
+
+def test_of_several_resolvers_those_are_asked_that_know_the_root() -> None:
+    text = dnsdist_conf(site_of(TOLD | {"forward": "10.0.0.1,10.0.0.2"}), Places())
+    assert text.count("checkName='.', checkType='NS', mustResolve=true") == text.count("pool='world'") == 2
+    assert "PoolAction('world')" not in text
