@@ -15,7 +15,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -42,6 +42,9 @@ APPLICATION = "app"
 
 REPLICATOR = "replicator"
 """The role by which nodes read from each other."""
+
+PORT = {"protocol": "tcp", "port": 5432}
+CLOSED = "writes are refused, for no other node would get them: add tcp 5432 to `peers` in the platform's document"
 
 PAUSE = 5.0
 """Seconds between two comparisons with another node, and ten times as long as one takes."""
@@ -120,6 +123,14 @@ class Database(control.Node):
         with self._one, closing(connect(limit=LIMIT)) as me:
             self._drop(me, source(peer))
             self._close(me, slot(peer))
+
+    def changed(self, topology: Mapping[str, Any]) -> None:
+        """Take no writes while the document keeps the nodes apart: each would lie on one disk for as long as that."""
+        with closing(connect(limit=LIMIT)) as me:
+            if self.peers and PORT not in topology["peers"]["ports"]:
+                run(me, "insert into mesh.closed values (%s) on conflict do nothing", CLOSED)
+                raise RuntimeError(CLOSED)  # whoever applied it reads this
+            run(me, "delete from mesh.closed")
 
     def drain(self) -> str:
         """No client, and another node has all that was written here."""

@@ -38,6 +38,15 @@ alter table mesh.change enable replica trigger hear;  -- for what others tell
 create or replace function mesh.refuse() returns trigger language plpgsql as
 $$ begin raise exception '%: %', tg_table_name, tg_argv[0]; end $$;
 
+create table if not exists mesh.closed (why text primary key);  -- has a row while no write could reach another node
+
+create or replace function mesh.guard() returns trigger language plpgsql security definer set search_path = '' as $$
+declare reason text := (select min(why) from mesh.closed);
+begin
+  if reason is not null then raise read_only_sql_transaction using message = reason; end if;
+  return null;
+end $$;
+
 -- Share a table. Its triggers and functions are made for it, so that PostgreSQL keeps their plans.
 create or replace function mesh.share(tab regclass) returns void language plpgsql set search_path = '' as $share$
 declare
@@ -98,6 +107,7 @@ begin
     execute format('create or replace trigger mesh_%s after %1$s on %s referencing %s execute function mesh.%I()', event, tab,
       case event when 'delete' then 'old table as gone' else 'new table as come' end, 'tell ' || tab);
   end loop;
+  execute format('create or replace trigger mesh_guard before insert or update or delete on %s execute function mesh.guard()', tab);
   execute format('create or replace trigger mesh_truncate before truncate on %s execute function mesh.refuse(%L)', tab,
     'truncate would empty it on this node only: use delete');
   execute format('create or replace trigger mesh_key before update on %s for each row
