@@ -11,6 +11,7 @@ from dataclasses import asdict
 from typing import Any
 
 import schemas
+from agents.dials import Dials
 from agents.docker.copies import Copies
 from agents.docker.images import Images
 from agents.driver import HostDriver, NodeError, NodeFacts
@@ -36,12 +37,13 @@ class Answers:
 
     def __init__(
         self, driver: HostDriver, table: NodeTable, host: str, used: Mapping[str, str], parallel: int, vault: Vault,
-        images: Images | None, copies: Copies | None, sampler: Sampler,
+        images: Images | None, copies: Copies | None, sampler: Sampler, dials: Dials,
     ) -> None:  # fmt: skip
         """`used` tells when volumes were used last; at most `parallel` commands run in containers at once."""
         self._images = images
         self._copies = copies
         self._sampler = sampler
+        self._dials = dials
         self._vault = vault
         self._driver = driver
         self._table = table
@@ -114,6 +116,7 @@ class Answers:
             "address": node.spec.attachment.address if node else None,
             "faults": list(seen.faults),
             **({"lastMishap": mishap} if mishap else {}),
+            **(self._dials.told(node) if node else {}),
         }
 
     def _health(self, name: str) -> Json:

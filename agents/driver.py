@@ -140,6 +140,10 @@ class HostDriver(ABC):
         """Hold a node to the host's rate of new connections; tells if it has met that since the call before."""
 
     @abstractmethod
+    async def unanswered(self, node: str) -> Collection[tuple[str, int]]:
+        """Tell the addresses and TCP ports from which a node waits for the answer to a SYN at this moment."""
+
+    @abstractmethod
     async def ended(self, node: str) -> str | None:
         """Tell how the node's process ended, None while it runs or is being restarted."""
 

@@ -13,6 +13,7 @@ from typing import Any
 
 from agents.answers import Answers
 from agents.control import Topologies
+from agents.dials import Dials
 from agents.docker.copies import Copies
 from agents.docker.images import Images
 from agents.driver import HostDriver, HostUnreachable, NodeError, NodeFacts, NodeFault, NodeHeld, NodeSilent
@@ -74,6 +75,7 @@ class AgentParticipant(Participant):
         self._starts = Turns(self._limits.parallel_starts, long=True)
         self._keeps = asyncio.Semaphore(self._limits.parallel_starts)  # a node that is ready waits for no start
         self._commands = Turns(self._limits.parallel_commands)
+        self.dials = Dials(driver, self._table)
         self.restorer = Restorer(
             driver,
             self._table,
@@ -85,8 +87,9 @@ class AgentParticipant(Participant):
         )
         self.sampler = Sampler(driver, self._table, sources)
         self._answers = Answers(
-            driver, self._table, host, self._used, self._limits.parallel_commands, vault, images, copies, self.sampler
-        )
+            driver, self._table, host, self._used, self._limits.parallel_commands, vault, images, copies, self.sampler,
+            self.dials,
+        )  # fmt: skip
         self._streams = Streams(driver.inside, host)
         self._topologies = Topologies(driver, self._table)
         self._watch = HealthWatch(self._table, self.restorer.look, host, publish)
@@ -115,6 +118,7 @@ class AgentParticipant(Participant):
             group.create_task(self._watch.run(), name="health checks")
             group.create_task(self._topologies.run(), name="topologies")
             group.create_task(self.sampler.run(), name="metrics")
+            group.create_task(self.dials.run(), name="dials")
             group.create_task(self._driver.background(), name="host background")
 
     # Transactions

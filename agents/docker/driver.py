@@ -45,6 +45,7 @@ from agents.exits import how_ended
 from agents.files import NodeFiles, VolumeNotes
 from agents.health import Probe, probe
 from agents.inside import Inside
+from agents.metrics.namespace import unanswered
 from agents.namespace import Namespace, in_thread
 from agents.network import Network, host_addresses
 from agents.nics import NicWatch
@@ -200,6 +201,16 @@ class DockerDriver(HostDriver):
             if not await police(namespace, self._rate):
                 return None
         return f"new connections had to wait: its host allows {self._rate} ([workload] connections_per_second)"
+
+    @as_node_errors
+    async def unanswered(self, node: str) -> Collection[tuple[str, int]]:
+        if (namespace := self._plugs.open_namespace(node)) is None:
+            return ()
+        with namespace:
+            try:
+                return await namespace.run(unanswered)
+            except OSError as error:  # a kernel without tcp_diag would fill the log with tracebacks
+                raise NodeError(str(error)) from error
 
     @as_node_errors
     async def prefer(self, avoid: Sequence[str]) -> Mapping[str, str]:

@@ -5,14 +5,17 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import ipaddress
+import itertools
 import os
 import socket
 import struct
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable
 
 CHUNK = 1 << 16  # bytes that are read at once
 DUMP_SECONDS = 1.0  # for the kernel to send the next part of its list of sockets
+DIALS = 256  # sockets that are read of those that wait for an answer
 
 _SO_ATTACH_FILTER = 26  # asm-generic/socket.h
 _ETH_P_ALL = 3  # linux/if_ether.h
@@ -40,10 +43,10 @@ _SYN_FILTER = (
 
 # sock_diag(7), linux/inet_diag.h. This older request lists both address families in one walk of the kernel's table.
 _NETLINK_SOCK_DIAG, _TCPDIAG_GETSOCK, _REQUEST_DUMP, _NLMSG_DONE = 4, 18, 0x301, 3
-_ESTABLISHED, _SYN_RECV, _LISTEN = 1, 3, 10
+_ESTABLISHED, _SYN_SENT, _SYN_RECV, _LISTEN = 1, 2, 3, 10
 _STATES = 1 << _ESTABLISHED | 1 << _SYN_RECV | 1 << _LISTEN
-_DUMP = struct.pack("=IHH8xB51xI4x", 76, _TCPDIAG_GETSOCK, _REQUEST_DUMP, socket.AF_INET, _STATES)
-_SOCKET = struct.Struct("!16xBB2xH2x16s16s")  # family, state, local port, local and remote address
+_DUMP = struct.Struct("=IHH8xB51xI4x")  # length, kind, flags, family, states
+_SOCKET = struct.Struct("!16xBB2xHH16s16s")  # family, state, local and remote port, local and remote address
 _LOOPBACK: dict[int, tuple[bytes, ...]] = {
     socket.AF_INET: (b"\x7f",),
     socket.AF_INET6: (bytes(15) + b"\x01", bytes(10) + b"\xff\xff\x7f"),
@@ -145,7 +148,7 @@ def inbound(listened: set[int]) -> int:
     Unlike /proc/net/tcp this skips TIME_WAIT, of which a busy server has tens of thousands.
     """
     listening, by_port = set(), Counter[int]()
-    for family, state, port, local, remote in _sockets():
+    for family, state, port, _, local, remote in _sockets(_STATES):
         if state == _LISTEN:
             listening.add(port)
         elif local != remote and not remote.startswith(_LOOPBACK[family]):
@@ -155,10 +158,22 @@ def inbound(listened: set[int]) -> int:
     return sum(by_port[port] for port in listened)
 
 
-def _sockets() -> Iterator[tuple[int, int, int, bytes, bytes]]:
+def unanswered() -> set[tuple[str, int]]:
+    """Address and port of others from whom a SYN has no answer yet; call it inside the namespace."""
+    found = set()
+    with contextlib.closing(_sockets(1 << _SYN_SENT)) as sockets:
+        for family, _, _, port, local, remote in itertools.islice(sockets, DIALS):
+            if local != remote and not remote.startswith(_LOOPBACK[family]):
+                six = ipaddress.IPv6Address(remote)
+                address = ipaddress.IPv4Address(remote[:4]) if family == socket.AF_INET else six.ipv4_mapped or six
+                found.add((str(address), port))
+    return found
+
+
+def _sockets(states: int) -> Generator[tuple[int, int, int, int, bytes, bytes], None, None]:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
         kernel.settimeout(DUMP_SECONDS)
-        kernel.send(_DUMP)
+        kernel.send(_DUMP.pack(_DUMP.size, _TCPDIAG_GETSOCK, _REQUEST_DUMP, socket.AF_INET, states))
         while data := kernel.recv(CHUNK):
             at = 0
             while at < len(data):

@@ -13,8 +13,9 @@ import schemas
 from odyssey.api.bus import Bus
 from odyssey.api.cabling import Cabling
 from odyssey.api.method import Answer, Asked, answers
-from odyssey.model.alarm import Alarm
+from odyssey.model.alarm import Alarm, worst_first
 from odyssey.model.alarms import WAIT_SECONDS, alarms_of, alarms_of_platform
+from odyssey.model.dial_alarms import closed_ports
 from odyssey.model.naming import CONTROLLER, NETCONF
 from odyssey.model.sight import Sight, Silence, Told
 from odyssey.orchestrator.certificates import Certificates
@@ -69,12 +70,17 @@ class Alarms:
     async def now(self, platform: str | None = None) -> Answer:
         """The same for others in this process."""
         sight = await self.look()
-        found = self.of(sight) if platform is None else alarms_of_platform(sight, platform)
+        found = self.of(sight) if platform is None else self.of_platform(sight, platform)
         return {"alarms": [alarm.to_json() for alarm in found]}
 
     def of(self, sight: Sight) -> Sequence[Alarm]:
         """All that is wrong in a sight, and with odysseyd itself."""
-        return alarms_of(sight, [alarm for source in self.sources for alarm in source()])
+        own = [alarm for source in self.sources for alarm in source()]
+        return alarms_of(sight, [*own, *closed_ports(sight, self._view.state())])
+
+    def of_platform(self, sight: Sight, platform: str) -> Sequence[Alarm]:
+        """What is wrong with the nodes of one platform."""
+        return worst_first((*closed_ports(sight, self._view.state(), platform), *alarms_of_platform(sight, platform)))
 
     async def _vitals(self, names: Collection[str]) -> dict[str, Told]:
         """What each daemon tells of itself; whoever refuses to (a release before this one) is alive."""

@@ -14,7 +14,6 @@ from odyssey.api.events import backwards
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.api.roles import AccessRole, Permission, permits
 from odyssey.api.scaling import Scaling
-from odyssey.model.alarms import alarms_of_platform
 from odyssey.model.revisions import in_short
 from odyssey.model.sentences import Confined, contains, is_news, told
 from odyssey.model.sight import Sight
@@ -114,7 +113,7 @@ class Views:
         events, began = await self._latest(scope, confined), time.monotonic()
         faults = scope.view.get("faults") if sight is not None else None
         if sight is not None and sight is not scope.sight:
-            found = self._alarms.of(sight) if platform is None else alarms_of_platform(sight, platform)
+            found = self._alarms.of(sight) if platform is None else self._alarms.of_platform(sight, platform)
             faults, scope.sight = [alarm.to_json() for alarm in found], sight
         unread = [name for name in traffic.get("unread", ()) if name not in state.unused()]
         self._made += 1

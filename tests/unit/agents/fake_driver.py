@@ -118,6 +118,9 @@ class FakeDriver(HostDriver):
     async def police(self, node: str) -> str | None:
         return None
 
+    async def unanswered(self, node: str) -> Collection[tuple[str, int]]:
+        return ()
+
     async def ended(self, node: str) -> str | None:
         return None if node in self.standing else "its container has gone"
 

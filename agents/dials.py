@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Whom nodes keep dialling without an answer. Whether the fabric closes that to them is for odysseyd to say.
+
+A switch counts what it drops by network at best, and the node's own kernel knows address and port. It is looked at now
+and then, and told only to whoever asks: so a node causes no more work by dialling more.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from agents.driver import HostDriver, NodeError
+from agents.spec import Committed
+from agents.table import NodeTable
+
+PAUSE = (2.0, 4.0)
+"""Seconds between two looks, by chance: a program that dials in a rhythm must not always fall between them."""
+LOOKS = 4
+"""At so many looks a node has to wait for the same target until that is told."""
+QUIET_SECONDS = 45.0
+"""A target is forgotten for which it has not waited so long."""
+TARGETS = 16
+"""That are kept of one node; the schema agent-observation allows no more."""
+
+Target = tuple[str, int]
+"""An address and a TCP port."""
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Waits:
+    """Of one node by target: at how many looks it waited, and when last."""
+
+    targets: Mapping[Target, tuple[int, float]] = field(default_factory=dict)
+
+    def after(self, found: Collection[Target], now: float) -> Waits:
+        """With one more look. Those that were seen most often stay, then the latest."""
+        kept = {target: seen for target, seen in self.targets.items() if now - seen[1] < QUIET_SECONDS}
+        kept |= {target: (kept.get(target, (0,))[0] + 1, now) for target in found}
+        return Waits(dict(sorted(kept.items(), key=lambda item: (item[1], item[0]), reverse=True)[:TARGETS]))
+
+    def lasting(self) -> list[Target]:
+        """Those that are worth telling."""
+        return sorted(target for target, (looks, _) in self.targets.items() if looks >= LOOKS)
+
+
+class Dials:
+    """Looks at one committed node after the other."""
+
+    def __init__(self, driver: HostDriver, table: NodeTable) -> None:
+        self._driver = driver
+        self._table = table
+        self._waits: dict[tuple[str, ...], Waits] = {}
+        self._warned = False
+
+    async def run(self) -> None:
+        """Look for ever; run it as a task."""
+        while True:
+            await asyncio.sleep(random.uniform(*PAUSE))
+            await self.look()
+
+    async def look(self) -> None:
+        """Look at all once."""
+        waits = {}
+        for node in filter(None, map(self._table.wanted, self._table.names())):
+            found, key = await self._unanswered(node.spec.node), _key(node)
+            waits[key] = self._waits.get(key, Waits()).after(found, asyncio.get_running_loop().time())
+        self._waits = waits
+
+    async def _unanswered(self, name: str) -> Collection[Target]:
+        try:
+            return await self._driver.unanswered(name)
+        except NodeError as error:
+            if not self._warned:
+                _log.warning("whom node %s dials cannot be seen, which is told once: %s", name, error.reason)
+            self._warned = True
+            return ()
+
+    def told(self, node: Committed) -> Mapping[str, Any]:
+        """Its part of what is observed of a node."""
+        lasting = self._waits.get(_key(node), Waits()).lasting()
+        return {"unanswered": [{"address": address, "port": port} for address, port in lasting]} if lasting else {}
+
+
+def _key(node: Committed) -> tuple[str, ...]:
+    """Counting begins anew for another node of the name, or with other ports: what it waited for may have been open."""
+    file = node.spec.neighbours
+    ports = sorted(f"{name} {one.get('ports')}" for name, one in file.get("dependencies", {}).items())
+    return (node.spec.node, node.tx, str(file.get("peers", {}).get("ports")), *ports)

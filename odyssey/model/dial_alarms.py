@@ -1,0 +1,100 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Nodes that keep dialling what no document opens to them.
+
+Agents tell for whom a node waits. That is judged by the documents alone, so it is the same for every kind of switch,
+and whoever waits for a node that drains, has gone or is dead raises nothing here.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
+
+from odyssey.model.alarm import Alarm, Severity
+from odyssey.model.inventory import L4Port
+from odyssey.model.naming import short_key
+from odyssey.model.platform import Network
+from odyssey.model.sight import Json, Sight
+from odyssey.model.snapshot import Snapshot
+from odyssey.model.state import DRAINING
+from rdmp.texts import named, plural
+
+DNS = L4Port("tcp", 53)
+JUDGED = 64
+"""Targets of one network that are judged, each against all subnets: a thousand nodes may scan."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Closed:
+    """`entry` is where the document of the caller would open it; `splits` if members of a cluster miss each other."""
+
+    port: L4Port
+    whom: str
+    entry: str
+    splits: bool = False
+
+
+def closed_ports(sight: Sight, state: Snapshot, platform: str | None = None) -> Iterator[Alarm]:
+    """At most one alarm for each network, of one platform or of all."""
+    waiting: dict[str, list[Json]] = defaultdict(list)
+    for node in sight.nodes:
+        stays = node["phase"] != DRAINING and f"node/{node['node']}" not in sight.held
+        if stays and platform in (None, node["platform"]) and sight.seen(node).get("unanswered"):
+            waiting[f"{node['platform']}/{node['network']}"].append(node)
+    for key, nodes in sorted(waiting.items()):
+        network = state.network(key)
+        if network is not None and f"platform/{network.platform}" not in sight.held:
+            yield from _of_network(sight, state, network, nodes)
+
+
+def _of_network(sight: Sight, state: Snapshot, network: Network, nodes: list[Json]) -> Iterator[Alarm]:
+    callers: dict[tuple[str, int], list[str]] = defaultdict(list)
+    for node in nodes:
+        for one in sight.seen(node)["unanswered"]:
+            callers[one["address"], one["port"]].append(node["node"])
+    found: dict[_Closed, dict[str, str]] = defaultdict(dict)  # who dials it, at which address
+    for (address, port), names in list(callers.items())[:JUDGED]:
+        if closed := _closed(state, network, address, L4Port("tcp", port)):
+            found[closed] |= dict.fromkeys(names, address)
+    if not found:
+        return
+    worst = max(found, key=lambda one: (one.splits, len(found[one])))
+    names = sorted(found[worst])
+    text = f"{named(names)} keep{'s' if len(names) == 1 else ''} dialling {worst.port} of {worst.whom}, which is closed"
+    text += ": the cluster may be split" if worst.splits else ""
+    text += f"; {network.key} dials {plural(len(found) - 1, 'more closed port')}" if len(found) > 1 else ""
+    remedy = f"if that is meant, add it to {worst.entry} of {network.key} and apply; else correct the program; "
+    remedy += f"odysseyctl path {names[0]} {found[worst][names[0]]} --port {worst.port.port}"
+    yield Alarm(Severity.MAJOR if worst.splits else Severity.MINOR, f"network/{network.key}", text, remedy)
+
+
+def _closed(state: Snapshot, caller: Network, text: str, port: L4Port) -> _Closed | None:
+    """None if it is open, or the address is nobody's, as that of a network that was removed."""
+    try:
+        address = ip_address(text)
+    except ValueError:  # an agent may say anything
+        return None
+    networks = (one for platform in state.platforms.values() for one in platform.networks.values())
+    other = next((one for one in networks if address in one.subnet or address in (one.subnet6 or ())), None)
+    if other is None:
+        return _outside(state, caller, address, port)
+    if other.key == caller.key:
+        return None if port in caller.peers else _Closed(port, other.key, "peers", splits=bool(caller.peers))
+    if port in caller.depends_on.get(other.key, ()):
+        return None
+    if caller.platform not in (other.platform, *other.exported_to):  # its name is not for this platform's people
+        return _Closed(port, str(address), "dependsOn")
+    return _Closed(port, other.key, f"dependsOn.{short_key(caller.platform, other.key)}")
+
+
+def _outside(state: Snapshot, caller: Network, address: IPv4Address | IPv6Address, port: L4Port) -> _Closed | None:
+    if state.inventory is None or (border := state.inventory.fabric.behind(ip_network(address))) is None:
+        return None
+    resolver, reach = state.inventory.resolver, caller.reaches.get(border.name)
+    if caller.reaches and resolver is not None and (address, port) == (resolver.address, DNS):
+        return None
+    if reach and port in reach.ports and (not reach.prefixes or any(address in one for one in reach.prefixes)):
+        return None
+    return _Closed(port, str(address), f"reaches.{border.name}")

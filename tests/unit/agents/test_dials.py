@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What an agent tells of nodes that dial and get no answer."""
+
+from __future__ import annotations
+
+from unittest.mock import AsyncMock
+
+import pytest
+
+import schemas
+from agents.dials import LOOKS, QUIET_SECONDS, TARGETS, Waits
+from agents.driver import NodeError
+from tests.unit.agents import test_participant
+from tests.unit.agents.documents import operation
+from tests.unit.agents.test_participant import Stage
+
+stage = test_participant.stage
+DB = ("10.0.0.2", 5432)
+
+
+def test_a_target_outlasts_pauses_and_a_scan_and_is_forgotten_in_the_end() -> None:
+    waits = Waits()
+    for _ in range(LOOKS):
+        assert not waits.lasting()
+        waits = waits.after([DB], 0).after([], 0)
+    waits = waits.after([("10.0.0.3", port) for port in range(200)], 1)
+    assert waits.lasting() == [DB] and len(waits.targets) == TARGETS
+    assert not waits.after([], QUIET_SECONDS).lasting()
+
+
+async def test_it_is_observed_but_not_of_the_next_node_of_that_name(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(stage.driver, "unanswered", AsyncMock(return_value=[("fd00::2", port) for port in range(99)]))
+    await stage.add("t1")
+    for _ in range(LOOKS):
+        await stage.participant.dials.look()
+    seen = await stage.participant.observe()
+    schemas.check("agent-observation", seen)
+    assert len(seen["nodes"]["shop-app-3"]["unanswered"]) == TARGETS and not stage.events
+    await stage.commit(stage.tx("t2", operation(stop={"nodes": ["shop-app-3"]})), "stop")
+    await stage.add("t3")
+    assert "unanswered" not in (await stage.participant.observe())["nodes"]["shop-app-3"]
+
+
+async def test_a_kernel_that_does_not_tell_is_logged_once(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(stage.driver, "unanswered", AsyncMock(side_effect=NodeError("no tcp_diag")))
+    await stage.add("t1")
+    for _ in range(2):
+        await stage.participant.dials.look()
+    assert caplog.text.count("no tcp_diag") == 1

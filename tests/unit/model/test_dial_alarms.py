@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Which of the ports that nodes wait for are told as closed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from odyssey.model.dial_alarms import closed_ports
+from odyssey.model.sight import Sight
+from odyssey.model.snapshot import Snapshot
+from tests.unit.planning.wishes import apply_platform
+from tests.unit.planning.worlds import network, opening, platform, running
+
+
+@pytest.fixture(scope="module")
+def state() -> Snapshot:
+    reaches = {"edge": {**opening(25), "addresses": ["198.51.100.0/25"]}}
+    app = network(1, count=2, peers=opening(7000), dependsOn={"db": opening(5432)}, reaches=reaches)
+    world = running(platform({"app": app, "db": network(2)}))
+    world.wish(apply_platform(platform({"vault": network(3)}, "bank")))
+    return world.state
+
+
+def dialling(state: Snapshot, *targets: tuple[str, int]) -> Sight:
+    told = {"unanswered": [{"address": address, "port": port} for address, port in targets]}
+    agents = {node.host: {"nodes": {node.name: told}} for node in state.nodes_of("shop/app")}
+    return Sight(0, state.documents(), agents=agents)
+
+
+@pytest.mark.parametrize(
+    ("address", "port", "severity", "whom", "entry"),
+    [
+        ("10.1.0.3", 7001, "major", "shop/app", "peers"),
+        ("10.2.0.2", 7000, "minor", "shop/db", "dependsOn.db"),
+        ("10.3.0.2", 5432, "minor", "10.3.0.2", "dependsOn"),
+        ("198.51.100.1", 26, "minor", "198.51.100.1", "reaches.edge"),
+        ("198.51.100.200", 25, "minor", "198.51.100.200", "reaches.edge"),
+    ],
+)
+def test_a_closed_port_is_told(state: Snapshot, address: str, port: int, severity: str, whom: str, entry: str) -> None:
+    (alarm,) = closed_ports(dialling(state, (address, port)), state)
+    assert alarm.text.startswith(f"shop-app-1, shop-app-2 keep dialling tcp {port} of {whom}, which is closed")
+    assert alarm.severity == severity and f" {entry} of shop/app" in alarm.remedy
+
+
+def test_what_is_open_or_nobodys_is_not(state: Snapshot) -> None:
+    targets = ("10.1.0.99", 7000), ("10.2.0.99", 5432), ("198.51.100.1", 25), ("10.9.0.2", 1), ("fd00::1", 1), ("..", 1)
+    assert not list(closed_ports(dialling(state, *targets), state))
+
+
+def test_a_scan_is_one_alarm_that_names_the_worst(state: Snapshot) -> None:
+    (alarm,) = closed_ports(dialling(state, *(("10.2.0.2", port) for port in range(15)), ("10.1.0.3", 1)), state)
+    assert alarm.text.endswith("may be split; shop/app dials 15 more closed ports")
+
+
+def test_nothing_is_told_of_what_changes_or_drains_nor_to_another_platform(state: Snapshot) -> None:
+    sight = dialling(state, ("10.2.0.2", 1))
+    draining = {f"node/{node['node']}": {**node, "phase": "draining"} for node in sight.nodes}
+    assert list(closed_ports(sight, state, "shop")) and not list(closed_ports(sight, state, "bank"))
+    assert not list(closed_ports(replace(sight, documents=draining), state))
+    assert not list(closed_ports(replace(sight, held=frozenset({"platform/shop"})), state))
