@@ -21,10 +21,15 @@ from odyssey.model.state import WEIGHT
 from odyssey.orchestrator.calls import CallBook
 from odyssey.orchestrator.questions import Questions
 from odyssey.state.view import StateView
+from rdmp.frames import dump
 from rdmp.hub import Hub, PeerInfo
+from rdmp.limits import MAX_CONTAINERS
 from rdmp.rpc import RpcError
 from rdmp.texts import similar
 from rdmp.tls import Certificate
+
+PAGE_LETTERS = MAX_CONTAINERS
+"""Of the JSON in a page of documents: so many fit into a message, whichever they are."""
 
 
 class Queries:
@@ -70,8 +75,11 @@ class Queries:
 
     @answers("state.get")
     async def state(self, asked: Asked) -> Answer:
-        """State documents whose key starts with `prefix`."""
-        return {"index": self._view.index, "documents": self._view.starting(asked.params.get("prefix", ""))}
+        """State documents whose key starts with `prefix`: all, or the page that follows the key `after`."""
+        found = self._view.starting(asked.params.get("prefix", ""))
+        if "after" not in asked.params:  # who knows of no pages would take the first for the whole
+            return {"index": self._view.index, "documents": found}
+        return {"index": self._view.index, **_page(found, asked.params["after"])}
 
     @answers("inventory.show")
     async def inventory(self, _: Asked) -> Answer:
@@ -305,3 +313,15 @@ def _node(node: Mapping[str, Any], observation: Mapping[str, Any] | None) -> Ans
     absent = "unknown" if observation is None else "absent"
     weight = node.get("weight", WEIGHT)
     return {**node, "weight": weight, "state": seen.get("state", absent), "healthy": seen.get("healthy")}
+
+
+def _page(documents: Mapping[str, Any], after: str) -> Answer:
+    """What follows a key in ordered `documents`, and whether `more` does. One larger than a page comes alone."""
+    page: dict[str, Any] = {}
+    letters = 0
+    for key in (key for key in documents if key > after):
+        letters += len(dump({key: documents[key]}))
+        if page and letters > PAGE_LETTERS:
+            return {"documents": page, "more": True}
+        page[key] = documents[key]
+    return {"documents": page, "more": False}

@@ -50,8 +50,23 @@ def _names(context: click.Context, kinds: Iterable[str]) -> list[str]:
 
 
 def _documents(prefix: str) -> Callable[[Ask], Iterable[str]]:
-    """Only for small documents: two that people have written may be more than a message takes."""
-    return lambda ask: (key.removeprefix(prefix) for key in ask("state.get", {"prefix": prefix})["documents"])
+    return lambda ask: (key.removeprefix(prefix) for key in _keys(ask, prefix))
+
+
+def _keys(ask: Ask, prefix: str) -> Iterable[str]:
+    """In pages only where one message is too small: an odysseyd of the release before refuses `after`."""
+    from rdmp.rpc import RpcError
+
+    try:
+        page = ask("state.get", {"prefix": prefix})
+    except RpcError as error:
+        if error.code != "message_too_large":
+            raise
+        page = ask("state.get", {"prefix": prefix, "after": ""})
+    yield from page["documents"]
+    while page.get("more"):
+        page = ask("state.get", {"prefix": prefix, "after": max(page["documents"])})
+        yield from page["documents"]
 
 
 def _inventory(ask: Ask) -> Mapping[str, Any]:

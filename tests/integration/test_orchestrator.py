@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from odyssey.state.view import StateView
 from rdmp.client import Client
 from rdmp.endpoints import Endpoint
 from rdmp.rpc import RpcError
@@ -287,3 +288,17 @@ async def test_an_agent_may_not_call_services(orchestra: Orchestra) -> None:
         with pytest.raises(RpcError, match="no permission"):
             await client.call("node.list", {})
     await orchestra.join("h1")
+
+
+async def test_a_state_that_is_larger_than_a_message_is_read_in_pages(
+    orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    large = {f"x/{n}": {"text": "a" * size} for n, size in enumerate((1, 1, 3_000_000, 3_000_000, 1))}
+    real = StateView.starting
+    monkeypatch.setattr(StateView, "starting", lambda view, prefix: large if prefix == "x/" else real(view, prefix))
+    with pytest.raises(RpcError) as refusal:
+        await orchestra.ask("state.get", prefix="x/")
+    assert refusal.value.code == "message_too_large", "who asks for no page never gets a part"
+    pages = [await orchestra.ask("state.get", prefix="x/", after=key) for key in ("", "x/1", "x/2", "x/3", "x/4")]
+    assert [one for page in pages for one in page["documents"].items()] == list(large.items())
+    assert [page["more"] for page in pages] == [True, True, True, False, False]

@@ -14,7 +14,7 @@ import click
 import pytest
 
 from odyssey.cli.program import program
-from tests.unit.cli.fake import Call, FakeDaemon
+from tests.unit.cli.fake import Call, FakeDaemon, RpcFault
 
 DOCUMENTS: dict[str, Any] = {
     "network/shop/app": {}, "network/shop/db": {}, "network/blog/web": {},
@@ -26,6 +26,7 @@ INVENTORY = {
 
 
 def documents(call: Call) -> dict[str, Any]:
+    assert "after" not in call.params, "the release before has no pages"
     return {"documents": {key: value for key, value in DOCUMENTS.items() if key.startswith(call.params["prefix"])}}
 
 
@@ -78,6 +79,17 @@ def offered(socket: Path, typed: str) -> list[str]:
 )
 def test_names_are_completed(knowing: FakeDaemon, typed: str, names: list[str]) -> None:
     assert offered(knowing.path, typed) == names
+
+
+def test_names_come_in_pages_where_one_message_is_too_small(daemon: FakeDaemon) -> None:
+    def page(call: Call) -> dict[str, Any]:
+        if "after" not in call.params:
+            raise RpcFault("message_too_large", "the message has too many bytes")
+        first, *rest = sorted(key for key in DOCUMENTS if key.startswith("node/") and key > call.params["after"])
+        return {"documents": {first: {}}, "more": bool(rest)}
+
+    daemon.answers["state.get"] = page
+    assert offered(daemon.path, "node show ") == ["blog-web-1", "shop-app-1", "shop-app-2"]
 
 
 def test_an_odysseyd_that_is_away_or_refuses_offers_nothing(daemon: FakeDaemon, tmp_path: Path) -> None:
