@@ -7,6 +7,7 @@ import asyncio
 import base64
 import contextlib
 import ctypes
+import re
 import socket
 import threading
 import time
@@ -219,13 +220,22 @@ async def test_a_flood_of_forged_frames_is_metered_and_holds_nobody_up(quick: Co
     with flood("app-1", "fab0", forged) as sent:
         for number in range(10):
             await quick.phase("app-2", "draining" if number % 2 else "admitted")
-        await asyncio.sleep(2.0)
-        assert discovery.heard() == TRUNK, "the trunks have a meter of their own"
+        await asyncio.sleep(2.0)  # what was heard before the flood is forgotten
+        await quick.until(lambda: discovery.heard() == TRUNK, "the trunk is heard in the flood")
+        await quick.until(lambda: discovery.counts.forged > before, "the flood is heard")
+    assert dropped(ctl_lab, 101) == 0 < dropped(ctl_lab, 1), "the trunks have a meter of their own"
     passed = discovery.counts.forged - before
     assert 0 < passed < sent[0] / 4, "most were dropped in the switch"
-    assert (await cables(quick))["sw1:101"] == "sw1:101: sw2:101"
+    await quick.until(lambda: "sw1:101: sw2:101" in (one.text for one in discovery.cables()), "the trunk is right")
     packets = int(counter(ctl_lab, "priority=350,in_port=1,").split("n_packets=")[1].split(",")[0])
     assert packets >= passed
+
+
+def dropped(ctl_lab: Lab, port: int) -> int:
+    """Return how many frames the meter has dropped through which LLDP from a port of sw1 goes."""
+    (meter,) = re.findall(r"meter:(\d+)", counter(ctl_lab, f"priority=350,in_port={port},"))
+    (count,) = re.findall(r"packet_count:(\d+)", ctl_lab.switches["sw1"].ofctl("meter-stats", f"meter={meter}"))
+    return int(count)
 
 
 def counter(ctl_lab: Lab, entry: str) -> str:
