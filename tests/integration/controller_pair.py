@@ -16,18 +16,22 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from rdmp.limits import Limits
 from rdmp.rpc import PeerAbsent
 from rdmp.tls import TlsFiles
 from tests.integration import controller_support as support
 from tests.integration.controller_process import Daemon
 from tests.integration.controller_support import Lab, OpenVSwitch
-from tests.integration.orchestra import INVENTORY, PLATFORM, Orchestra
-from tests.waiting import until, wait_until
+from tests.integration.orchestra import INVENTORY, PLATFORM, TAKEOVER, Orchestra
+from tests.waiting import PATIENCE, until, wait_until
 
 FIRST, SECOND = "controller", "controller-2"
+HEARTBEAT = 0.5
+PATIENT_MISSES = int(PATIENCE / HEARTBEAT)
 #: What a controller may send before it has a role: none of it changes anything (OpenFlow 1.3.5, 6.3.6).
 HARMLESS = {
     "OFPT_HELLO",
@@ -50,22 +54,29 @@ _RECEIVED = re.compile(r"\|vconn\|DBG\|(\S+): received: (OFP\S+)(.*)")
 
 
 class Pair:
-    """The whole site; ``daemons`` are the controllers by name."""
+    """The whole site; ``daemons`` are the controllers by name.
+
+    odysseyd cannot tell a starved controller from a lost one. So it is hasty only after `lose`, until that one is back:
+    else the lead would change by itself on a busy machine.
+    """
 
     def __init__(self, lab: Lab, folder: Path) -> None:
         self.lab = lab
         self.folder = folder
         self.orchestra = Orchestra(folder, controllers=())
-        self.orchestra.rdmp |= {"heartbeat": 0.5}
+        self.orchestra.rdmp |= {"heartbeat": HEARTBEAT}
+        self.orchestra.limits = replace(TAKEOVER, leader_timeout=PATIENCE)
         self.daemons: dict[str, Daemon] = {}
         self.nodes: dict[str, Mapping[str, Any]] = {}
 
     async def up(self) -> None:
         self.lab.forget()
         await self.orchestra.start()
+        self._be_patient()
         await self.orchestra.join()
         for name in (FIRST, SECOND):
-            self.daemons[name] = Daemon(self.folder / name, self._files("controller", name), self.orchestra.port)
+            files = self._files("controller", name)
+            self.daemons[name] = Daemon(self.folder / name, files, self.orchestra.port, PATIENT_MISSES)
             await self.daemons[name].start()
         await self.in_step(FIRST, SECOND)
         await self.leader()
@@ -79,6 +90,32 @@ class Pair:
         platform["networks"]["app"]["scale"]["max"] = 40  # no test has to take its nodes away
         await self.serve("addPlatform", {"document": platform})
         await self.attach()
+
+    async def lose(self, name: str, number: signal.Signals = signal.SIGKILL) -> int | None:
+        """End or stop a controller, which odysseyd then gives up soon; returns the exit code of one that ends."""
+        self._give_up_after(TAKEOVER.leader_wait, Limits().heartbeat_misses)
+        if number is signal.SIGSTOP:
+            self.daemons[name].send(number)
+            return None
+        return await self.daemons[name].end(number)
+
+    async def bring_back(self, name: str) -> None:
+        """Start a controller again, or let a stopped one go on; who leads now stays."""
+        self._be_patient()
+        if self.daemons[name].runs():
+            self.daemons[name].send(signal.SIGCONT)
+        else:
+            await self.daemons[name].start()
+
+    def _be_patient(self) -> None:
+        self._give_up_after(PATIENCE, PATIENT_MISSES)
+
+    def _give_up_after(self, seconds: float, misses: int) -> None:
+        """Change the limits of the odysseyd that runs, and of the next one."""
+        assert self.orchestra.hub is not None
+        self.orchestra.rdmp["heartbeat_misses"] = misses
+        object.__setattr__(self.orchestra.hub.limits, "heartbeat_misses", misses)
+        object.__setattr__(self.orchestra.limits, "leader_wait", seconds)
 
     async def whole(self) -> None:
         """Start the controllers that do not run, and wait until one of them leads and the other one follows."""
@@ -98,6 +135,7 @@ class Pair:
             return [(row["inStep"], row["reach"]) for row in rows] == [(True, len(self.lab.switches))] * 2
 
         await self.until(reach, "both are in step and reach every switch")
+        self._be_patient()
         leader = await self.leader()
         await self.roles(leader, self.other(leader))
         return leader

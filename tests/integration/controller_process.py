@@ -11,14 +11,18 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from rdmp.limits import Limits
 from rdmp.tls import TlsFiles
 from tests.ports import free_port
+from tests.waiting import PATIENCE
 
 
 class Daemon:
     """The controller as a process of its own."""
 
-    def __init__(self, folder: Path, files: TlsFiles, rdmp_port: int, **options: Any) -> None:
+    def __init__(
+        self, folder: Path, files: TlsFiles, rdmp_port: int, misses: int = Limits().heartbeat_misses, **options: Any
+    ) -> None:
         self.port, self.metrics_port = free_port(), free_port()
         self.folder = folder
         self.process: asyncio.subprocess.Process | None = None
@@ -37,7 +41,7 @@ class Daemon:
         } | options
         lines = [f"{key} = {json.dumps(value)}" for key, value in table.items()]
         (folder / "controller.toml").write_text(
-            "\n".join(["[controller]", *lines, "[rdmp]", "reconnect_max = 0.3", ""])
+            "\n".join(["[controller]", *lines, "[rdmp]", "reconnect_max = 0.3", f"heartbeat_misses = {misses}", ""])
         )
 
     async def start(self) -> None:
@@ -65,7 +69,7 @@ class Daemon:
         assert self.process is not None
         with contextlib.suppress(ProcessLookupError):
             self.process.send_signal(number)
-        async with asyncio.timeout(15):
+        async with asyncio.timeout(PATIENCE):
             return await self.process.wait()
 
     def log(self) -> str:

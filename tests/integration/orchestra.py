@@ -28,7 +28,7 @@ from rdmp.runner import ParticipantRunner
 from rdmp.tls import TlsFiles
 from tests.ports import free_port
 from tests.unit.controller import samples
-from tests.waiting import until
+from tests.waiting import PATIENCE, until
 
 ROOT = Path(__file__).resolve().parents[2]
 PLATFORM: dict[str, Any] = json.loads((ROOT / "examples/shop/platform.json").read_text())
@@ -239,7 +239,7 @@ class Orchestra:
         journal, limits = folder / "journal.db", Limits(**RDMP)
         runner = ParticipantRunner(self.members[name], journal, files.identity(), [endpoint], files, limits)
         self._runners[name] = runner, asyncio.create_task(runner.run())
-        await asyncio.wait_for(runner.connected(), 5)
+        await asyncio.wait_for(runner.connected(), PATIENCE)
 
     def runner(self, name: str) -> ParticipantRunner:
         return self._runners[name][0]
@@ -260,7 +260,7 @@ class Orchestra:
         """Make one service call over the Unix socket, and wait for the refill that follows it."""
         request = {"SYSServiceID": service, "id": call_id, "data": [{"System": system}], "options": options}
         async with self.operator() as client:
-            answer = await client.call("service.call", request, timeout=30)
+            answer = await client.call("service.call", request, timeout=PATIENCE)
         for sequel in answer["plan"]["afterwards"] if answer["state"] == "done" else ():
             await until(functools.partial(self._refilled, *sequel["network"].split("/")), sequel["title"])
         return answer

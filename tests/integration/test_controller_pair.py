@@ -95,11 +95,11 @@ async def test_killing_the_leader_loses_no_packet_and_changes_no_entry(pair: Pai
     followed = {name: len(messages(one, pair.daemons[follower].port)) for name, one in pair.lab.switches.items()}
     with server("shop-app-1", PLAIN_PORT), traffic(pair).flowing():
         before = pair.ages()
-        await pair.daemons[leader].end(signal.SIGKILL)
+        await pair.lose(leader)
         await pair.leader(follower)
         await pair.roles(follower, None)
         untouched(before, pair.ages())
-        await pair.daemons[leader].start()
+        await pair.bring_back(leader)
         await pair.in_step(FIRST, SECOND)
         await pair.roles(follower, leader)
         untouched(before, pair.ages())
@@ -125,10 +125,7 @@ async def test_a_leader_lost_in_the_middle_of_a_transaction_leaves_nothing_half_
     try:
         await pair.until(voted, "both controllers have prepared")
         await asyncio.sleep(0.2)  # their votes are on the way
-        if number is signal.SIGKILL:
-            await pair.daemons[leader].end(number)
-        else:
-            pair.daemons[leader].send(number)
+        await pair.lose(leader, number)
         stopped = {name: len(messages(one, pair.daemons[leader].port)) for name, one in pair.lab.switches.items()}
     finally:
         for host in hosts:
@@ -144,10 +141,7 @@ async def test_a_leader_lost_in_the_middle_of_a_transaction_leaves_nothing_half_
             assert all(any(f"nw_dst={address} " in line for line in lines) for lines in flows.values())
     with server("shop-app-1", PLAIN_PORT), traffic(pair).flowing():
         before = pair.ages()
-        if number is signal.SIGKILL:
-            await pair.daemons[leader].start()
-        else:
-            pair.daemons[leader].send(signal.SIGCONT)
+        await pair.bring_back(leader)
         await pair.in_step(FIRST, SECOND)
         await pair.roles(follower, leader)
         untouched(before, pair.ages())
@@ -161,7 +155,7 @@ async def test_a_leader_lost_in_the_middle_of_a_transaction_leaves_nothing_half_
 async def test_an_old_leader_that_was_stopped_writes_nothing_when_it_goes_on(pair: Pair) -> None:
     leader = await pair.leader()
     follower = pair.other(leader)
-    pair.daemons[leader].send(signal.SIGSTOP)
+    await pair.lose(leader, signal.SIGSTOP)
     await pair.leader(follower)
     await pair.serve("addNode", app(2))
     before, told = pair.ages(), {}
@@ -169,7 +163,7 @@ async def test_an_old_leader_that_was_stopped_writes_nothing_when_it_goes_on(pai
     for name, switch in pair.lab.switches.items():
         told[name] = len(messages(switch, pair.daemons[leader].port))
     await pair.orchestra.stop()  # nobody tells it that another one leads: the switches have to
-    pair.daemons[leader].send(signal.SIGCONT)
+    await pair.bring_back(leader)
     await pair.until(lambda: pair.daemons[leader].log().count("leads)") > heard, "a switch told it")
     await pair.roles(follower, leader)
     await asyncio.sleep(2.5)  # it looks at the switches every second
@@ -185,7 +179,7 @@ async def test_a_restart_changes_nothing(pair: Pair) -> None:
     leader = await pair.leader()
     before = pair.ages()
     for name in (leader, pair.other(leader)):
-        assert await pair.daemons[name].end(signal.SIGTERM) == 0
+        assert await pair.lose(name, signal.SIGTERM) == 0
         await pair.daemons[name].start()
         await pair.in_step(FIRST, SECOND)
     await pair.settled()
@@ -195,17 +189,17 @@ async def test_a_restart_changes_nothing(pair: Pair) -> None:
 async def test_a_lone_controller_restores_its_switches_without_an_orchestrator(pair: Pair) -> None:
     leader = await pair.leader()
     follower = pair.other(leader)
-    await pair.daemons[follower].end(signal.SIGKILL)
+    await pair.lose(follower)
     await pair.orchestra.stop()
-    await pair.daemons[leader].end(signal.SIGKILL)
+    await pair.lose(leader)
     before = pair.flows()
     switch = pair.lab.switches["sw2"]
     switch.ofctl("del-flows")
     switch.ofctl("del-groups")
-    await pair.daemons[leader].start()
+    await pair.bring_back(leader)
     await pair.until(lambda: pair.flows() == before, "all entries are back")
     await pair.roles(leader, None)
-    await pair.daemons[follower].start()
+    await pair.bring_back(follower)
     await pair.roles(leader, follower)
     await pair.orchestra.start()
     await pair.in_step(FIRST, SECOND)
@@ -214,12 +208,12 @@ async def test_a_lone_controller_restores_its_switches_without_an_orchestrator(p
 async def test_a_superseded_controller_follows_also_without_an_orchestrator(pair: Pair) -> None:
     leader = await pair.leader()
     follower = pair.other(leader)
-    await pair.daemons[leader].end(signal.SIGKILL)
+    await pair.lose(leader)
     await pair.leader(follower)
     await pair.serve("addNode", app(1))
     await pair.orchestra.stop()
     before = pair.ages()
-    await pair.daemons[leader].start()
+    await pair.bring_back(leader)
     await pair.roles(follower, leader)
     await asyncio.sleep(1.5)
     untouched(before, pair.ages())
@@ -234,13 +228,13 @@ async def test_a_lost_journal_is_repaired_and_empties_no_switch(pair: Pair, whos
     losers = {"leader": [leader], "follower": [follower], "both": [leader, follower]}[whose]
     before = pair.ages()
     for name in losers:
-        await pair.daemons[name].end(signal.SIGKILL)
+        await pair.lose(name)
     for name in losers:
         pair.lose_state(name)
         await pair.daemons[name].start()
     now = await pair.settled()
     untouched(before, pair.ages())
-    await pair.daemons[now].end(signal.SIGKILL)
+    await pair.lose(now)
     await pair.leader(pair.other(now))
     await pair.roles(pair.other(now), None)
     untouched(before, pair.ages())
@@ -249,13 +243,13 @@ async def test_a_lost_journal_is_repaired_and_empties_no_switch(pair: Pair, whos
 async def test_a_follower_that_was_away_catches_up_and_can_take_over(pair: Pair) -> None:
     leader = await pair.leader()
     follower = pair.other(leader)
-    await pair.daemons[follower].end(signal.SIGKILL)
+    await pair.lose(follower)
     await pair.serve("addNode", app(2))
     await pair.serve("removeNode", app(1))
-    await pair.daemons[follower].start()
+    await pair.bring_back(follower)
     await pair.in_step(FIRST, SECOND)
     before = pair.ages()
-    await pair.daemons[leader].end(signal.SIGKILL)
+    await pair.lose(leader)
     await pair.leader(follower)
     await pair.roles(follower, None)
     untouched(before, pair.ages())
