@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import os
 import signal
@@ -13,6 +14,8 @@ from pathlib import Path
 
 import pytest
 from hypothesis import settings
+
+from rdmp.tuning import collect_rarely
 
 pytest_plugins = ("tests.databases", "tests.jitter")
 # Test modules import from these before they name them as plugins.
@@ -37,6 +40,17 @@ def pytest_collection() -> Iterator[None]:
     finally:
         gc.enable()
         gc.freeze()
+        collect_rarely()  # as odysseyd and the controller do
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
+    """Let one process at a time read a file of tests: the first compiles it and its imports, the others find that."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 CALCULATING = 10  # how nice a test of properties is
