@@ -16,6 +16,8 @@ pytestmark = pytest.mark.properties
 BLOCKS, SEEDS = 2, 80  # `make simulate LOG=1` tries more
 FOUND_ONCE = (1099,)
 """Seeds beyond these that have shown a fault (docs/reliability.md)."""
+RARE = {"a standby keeps what was lost": 80, "a loss is not told": 19, "silence counts while nobody can write": 12}
+"""For planted faults that few seeds show, the one to try first."""
 
 
 @pytest.mark.parametrize("block", range(BLOCKS))
@@ -29,7 +31,8 @@ def test_nothing_is_ever_violated(block: int) -> None:
 @pytest.mark.parametrize("fault", planted.FAULTS)
 def test_a_planted_fault_is_found(fault: str) -> None:
     world, tally = planted.world_with(fault), Tally()
-    for seed in range(BLOCKS * SEEDS):  # those in which nothing is found without it
+    seeds = range(BLOCKS * SEEDS)  # those in which nothing is found without it
+    for seed in sorted(seeds, key=lambda seed: seed != RARE.get(fault)):
         run_seed(seed, tally, world)
         if tally.failures:
             break
