@@ -191,7 +191,7 @@ class StepRunner:
             if not loud:
                 return None
             if now >= end:
-                return _loud(step.switch, loud)
+                return _loud(step.switch, loud) + (" (--force does it all the same)" if step.required else "")
 
 
 def _rates(before: _Packets, after: _Packets, seconds: float) -> dict[str, float | None]:

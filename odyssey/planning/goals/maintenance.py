@@ -67,7 +67,9 @@ def _take_out(builder: Builder, inventory: Inventory, goal: MaintenanceGoal) -> 
             raise PlanRefused(*faults)
         store(builder, f"leave switch {name}", AVOID, {name: leaving(builder.now, Maintenance(name))})
     elif standing.place:  # it is a person's from now on, and does not come back with its place
-        store(builder, f"keep switch {name} out of use", AVOID, {name: replace(standing, place="", lost="")})
+        gone = bool(standing.lost) and name not in builder.now.switches  # so it has no counters to wait for
+        kept = replace(standing, place="", lost="", isolated=standing.isolated or gone)
+        store(builder, f"keep switch {name} out of use", AVOID, {name: kept})
     if not (standing := builder.now.maintenance[name]).isolated:
         isolate(builder, [standing], goal.force)
 

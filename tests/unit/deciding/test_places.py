@@ -109,6 +109,16 @@ def test_a_lost_rack_gets_no_node_and_is_back_only_with_a_live_trunk() -> None:
     assert world.state.closed("h5") is None and list(world.state.unused()) == ["s1b"]
 
 
+def test_the_switch_of_a_lost_rack_is_made_ready_for_its_replacement_without_a_wait() -> None:
+    world = cluster().world
+    world.state = replace(world.state, switches=world.state.switches - RACK)
+    found = seen(world.state, RACK, trunks_to(RACK))
+    world.reach(DropGoal(found.gone, found.reasons))
+    (step,) = plan(world.state, MaintenanceGoal("s1a", on=True)).steps
+    world.carry_out(step)
+    assert world.state.maintenance["s1a"].isolated
+
+
 def test_force_gives_up_only_the_hosts_that_were_silent_when_it_was_said() -> None:
     world = cluster().world
     world.state = replace(world.state, present=world.state.present - {"h5"}, switches=world.state.switches - RACK)

@@ -89,7 +89,7 @@ def test_traffic_that_does_not_end_is_told_by_port() -> None:
 def test_silence_is_not_believed_without_counters() -> None:
     """A switch that nobody sees may still forward."""
     found, told = wait(Counters(None), timeout=3 * SAMPLE)
-    assert found is not None and "cannot read the port counters of sw2" in found
+    assert found is not None and "cannot read the port counters of sw2" in found and "--force" in found
     assert {message["ports"]["all"] for message in told} == {None}
 
 
