@@ -13,7 +13,7 @@ from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.fabric_alarms import other_router
 from odyssey.model.naming import CONTROLLER, is_controller, maintenance_document
 from odyssey.model.places import command
-from odyssey.model.sight import Json, Sight, Silence, Told, part, port_subject, shortened
+from odyssey.model.sight import MEND_REFUSAL, Json, Sight, Silence, Told, part, port_subject, shortened
 from rdmp.checkup import Finding, of_certificate
 from rdmp.roles import ROLES, reserved_role
 from rdmp.texts import named, plural
@@ -214,7 +214,10 @@ def _of_switch(sight: Sight, name: str, examined: Examined) -> Iterator[Finding]
         yield Finding("warning", "inventory", f"{_described(name, there)}; it is in no inventory", f"name it: {_APPLY}")
     elif name in sight.unused and there is None:
         remedy = "once it is back: look at its power, and at its way to TCP port 6653"
-        yield Finding("fault", "connection", f"{name} is out of use, and not connected", remedy)
+        text = f"{name} is out of use, and not connected"
+        if refused := sight.refusal(name):
+            text, remedy = f"{text}; it was refused: {refused}", MEND_REFUSAL
+        yield Finding("fault", "connection", text, remedy)
     elif name in sight.unused:
         place = sight.documents.get(maintenance_document(name), {}).get("place")
         remedy = command(place, "uncordon") if place else f"odysseyctl switch maintenance {name} off"

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.naming import CONTROLLER, NETCONF, is_controller, maintenance_document
 from odyssey.model.place_alarms import resting
-from odyssey.model.sight import Json, Sight, Silence, because, part, port_subject, shortened
+from odyssey.model.sight import MEND_REFUSAL, Json, Sight, Silence, because, part, port_subject, shortened
 from rdmp.texts import named, plural
 
 CABLE_FAULTS = frozenset({"wrong", "narrow", "unexpected", "dead"})
@@ -86,9 +86,8 @@ def _away(sight: Sight, name: str) -> Alarm:
     state = ", though its cables have a carrier: it may hang" if hangs else ", and its cables are dead" if ends else ""
     remedy = "look at its power and its way to the controller (TCP port 6653); odysseyctl events --topic switch.refused"
     remedy += " tells if it was refused"
-    if refused := sight.switches[name].get("refused"):
-        state = f"; it was refused: {shortened(refused)}"
-        remedy = "mend what it was refused for; odysseyctl events --topic switch.refused has the whole reason"
+    if refused := sight.refusal(name):
+        state, remedy = f"; it was refused: {refused}", MEND_REFUSAL
     text = f"{name} is not connected to the controller{state}" + ("; nothing can be changed" if sight.blocked else "")
     if (sight.blocked or hangs) and (command := way_out(sight, name)):
         remedy += f"; to go on without it: {command}"

@@ -11,7 +11,7 @@ from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.hosts import DRAINING
 from odyssey.model.naming import host_document, maintenance_document, place_document
 from odyssey.model.places import called, command, kind_of, places_of
-from odyssey.model.sight import Json, Sight
+from odyssey.model.sight import MEND_REFUSAL, Json, Sight
 from odyssey.model.state import ADMITTED
 from rdmp.texts import named, plural
 
@@ -98,7 +98,12 @@ def _lost(sight: Sight, place: _Place) -> Alarm | None:
     silent, name = place.hosts - sight.connected, called(place.name)
     remedy = f"look at power and trunks, it comes back by itself; if that takes long: {command(place.name, 'drain')}"
     if out.keys() != place.switches or silent != place.hosts:
-        return Alarm(Severity.MAJOR, place.subject, f"{name} is not back yet: {named(list(out))} out of use", remedy)
+        text = f"{name} is not back yet: {named(list(out))} out of use"
+        if refused := next(filter(sight.refusal, out), None):
+            text, remedy = f"{text}; {refused} was refused: {sight.refusal(refused)}", MEND_REFUSAL
+        waiting = {one for one in place.hosts - silent if sight.switches_of(one) <= out.keys()}
+        empty = {one for one in waiting if not sight.nodes_on(one)}
+        return Alarm(Severity.MAJOR, place.subject, text, remedy, affects=_members(empty, set()))
     left = [node for node in sight.left_behind if node["host"] in silent]
     keys = {f"{node['platform']}/{node['network']}" for node in left}
     ended = sorted(key for key in keys if all(node["phase"] != ADMITTED for node in sight.nodes_of(key)))

@@ -25,6 +25,8 @@ NO_MACHINE = "none can be made"
 """In what a pool waits for that lacks a machine."""
 IN_WORK = "a call works on it"
 """Begins what a network waits for while a call holds it."""
+MEND_REFUSAL = "mend what it was refused for; odysseyctl events --topic switch.refused has the whole reason"
+"""The remedy for a switch that the controller turns away."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,6 +184,13 @@ class Sight:
     def hung(self) -> Sequence[str]:
         """Those of them that have power: somebody has a carrier on a cable to them, and so goes on sending there."""
         return [name for name in self.away if not self.switches[name].get("refused") and self._has_carrier(name)]
+
+    def refusal(self, switch: str) -> str:
+        """Why the controller turns a switch away, in use or not; empty if it does not."""
+        return shortened(part(self.fabric, "switches").get(switch, {}).get("refused") or "")
+
+    def switches_of(self, host: str) -> frozenset[str]:
+        return frozenset(one["switch"] for one in self.ports_of(host))
 
     def is_off(self, switch: str) -> bool:
         """Whether a switch is known to forward nothing: it is out of use, or its neighbours see no carrier."""

@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 from odyssey.deciding.places import Switching, given_up, switching
+from odyssey.model.alarm import Alarm
+from odyssey.model.alarms import alarms_of
 from odyssey.model.places import PlaceUse, rack_of
 from odyssey.model.sight import Sight
 from odyssey.model.snapshot import Snapshot
@@ -54,6 +56,17 @@ def seen(state: Snapshot, away: Collection[str] = (), down: Collection[str] = ()
         link["up"] = not any(f"{link[end]['switch']}:{link[end]['port']}" in down for end in "ab")
     agents = {host for pair, hosts in RACKS.values() if not set(pair) <= set(away) for host in hosts}
     return switching(state, Sight(0, state.documents(), fabric=fabric), agents | {answers})
+
+
+def alarms(state: Snapshot, **switches: Json) -> dict[str, Alarm]:
+    """By subject, while all agents are connected; `switches` changes what the controller tells of those."""
+    assert state.inventory is not None
+    fabric = samples.report({"inventory": state.inventory.for_controller(state.maintenance)})
+    for name, changes in switches.items():
+        fabric["switches"][name].update(changes)
+    connected = frozenset({"controller", *HOSTS})
+    sight = Sight(0, state.documents(), connected, fabric=fabric, controllers=[{"leads": True}])
+    return {one.subject: one for one in alarms_of(sight)}
 
 
 def refused(state: Snapshot, goal: Goal) -> str:
@@ -117,6 +130,14 @@ def test_the_switch_of_a_lost_rack_is_made_ready_for_its_replacement_without_a_w
     (step,) = plan(world.state, MaintenanceGoal("s1a", on=True)).steps
     world.carry_out(step)
     assert world.state.maintenance["s1a"].isolated
+
+
+def test_a_rack_whose_switch_is_refused_on_its_return_tells_why_and_blames_no_cable() -> None:
+    world = cluster().world
+    found = seen(world.state, RACK, trunks_to(RACK))
+    world.reach(DropGoal(found.gone, found.reasons))
+    (alarm,) = alarms(world.state, s1b={"connected": False, "refused": "its certificate ended"}).values()
+    assert alarm.text.endswith("s1b was refused: its certificate ended") and "power" not in alarm.remedy
 
 
 def test_force_gives_up_only_the_hosts_that_were_silent_when_it_was_said() -> None:

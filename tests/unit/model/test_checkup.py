@@ -95,6 +95,8 @@ def test_a_switch_that_is_out_of_use_has_to_be_connected_all_the_same() -> None:
     fabric = samples.report(away=["sw2"])
     fabric["switches"]["sw2"]["maintenance"] = True
     assert told(cluster(fabric=fabric)).startswith("fault switch/sw2: sw2 is out of use, and not connected")
+    fabric["switches"]["sw2"]["refused"] = "another datapath id"
+    assert "it was refused: another datapath id" in told(cluster(fabric=fabric))
 
 
 def test_two_machines_with_one_certificate_are_not_taken_for_wrong_cables() -> None:
