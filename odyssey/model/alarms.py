@@ -51,6 +51,7 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
         _fenced, _twins, fabric_alarms.controllers, place_alarms.places, fabric_alarms.switches, _frozen, _hosts,
         _drains, _networks, _rollouts, journals, fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders,
         _transactions, fabric_alarms.netconf, _certificates, _disks, machine_alarms.hypervisors, _left_open,
+        fabric_alarms.stranded,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}

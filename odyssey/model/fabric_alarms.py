@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.naming import CONTROLLER, NETCONF, is_controller, maintenance_document
 from odyssey.model.place_alarms import resting
+from odyssey.model.places import command
 from odyssey.model.sight import MEND_REFUSAL, Json, Sight, Silence, because, part, port_subject, shortened
 from rdmp.texts import named, plural
 
@@ -127,16 +128,39 @@ def ports(sight: Sight) -> Iterator[Alarm]:
 
 
 def borders(sight: Sight) -> Iterator[Alarm]:
-    """Borders with another router, or only on switches in maintenance. To rest with its rack or site is no fault."""
-    for name, border in sight.inventory["fabric"].get("borders", {}).items():
+    """Borders with another router, or only on switches out of use. All but the last may rest with a rack or site."""
+    declared = sight.inventory["fabric"].get("borders", {})
+    none_left = sight.unused.issuperset(port["switch"] for border in declared.values() for port in border["ports"])
+    for name, border in declared.items():
         if part(sight.fabric, "peers").get(name) == "other MAC":
             yield other_router(name, border)
         on = sorted({port["switch"] for port in border["ports"]})
-        own = [one for one in on if not sight.documents.get(maintenance_document(one), {}).get("place")]
-        if own and sight.unused.issuperset(on):
+        own = [one for one in on if not _out_with(sight, one)]
+        if (own or none_left) and sight.unused.issuperset(on):
             text = f"nothing passes the border {name}: it hangs only on {named(on)}, out of use"
-            remedy = f"odysseyctl switch maintenance {own[0]} off, or cable the border to another switch"
+            remedy = f"{_into_use(sight, (own or on)[0])}, or cable the border to another switch"
             yield Alarm(Severity.CRITICAL, f"border/{name}", text, remedy)
+
+
+def stranded(sight: Sight) -> Iterator[Alarm]:
+    """Hosts that answer and are not drained, and whose switches are all in a maintenance that only a person ends."""
+    for host in sight.inventory["hosts"]:
+        on = sorted(sight.switches_of(host))
+        kept_out = on and all(one in sight.unused and not _out_with(sight, one) for one in on)
+        if kept_out and host in sight.connected and not resting(sight, host):
+            text = f"no node can serve on {host}: it hangs only on {named(on)}, out of use"
+            remedy = f"{_into_use(sight, on[0])}; if it is to stay so: odysseyctl host drain {host}"
+            yield Alarm(Severity.MAJOR, f"host/{host}", text, remedy)
+
+
+def _out_with(sight: Sight, switch: str) -> str:
+    """The site or rack with which a switch went out of use; empty if a person took it out."""
+    return str(sight.documents.get(maintenance_document(switch), {}).get("place", ""))
+
+
+def _into_use(sight: Sight, switch: str) -> str:
+    place = _out_with(sight, switch)
+    return command(place, "uncordon") if place else f"odysseyctl switch maintenance {switch} off"
 
 
 def other_router(name: str, border: Json) -> Alarm:

@@ -140,6 +140,25 @@ def test_a_rack_whose_switch_is_refused_on_its_return_tells_why_and_blames_no_ca
     assert alarm.text.endswith("s1b was refused: its certificate ended") and "power" not in alarm.remedy
 
 
+def test_the_last_border_does_not_rest_with_its_rack_unseen() -> None:
+    world = cluster(sites(("s1a", "s1b"))).world
+    world.state = replace(world.state, switches=world.state.switches - RACK)
+    world.reach(PlaceGoal("south/r1", "draining", force=True))
+    found = seen(world.state, RACK)
+    world.reach(DropGoal(found.gone, found.reasons))
+    assert alarms(world.state)["border/edge"].remedy.startswith("odysseyctl rack uncordon south/r1")
+
+
+def test_a_host_whose_switches_are_all_in_maintenance_is_told_until_it_is_drained() -> None:
+    world = cluster().world
+    world.reach(MaintenanceGoal("s1a", on=True))
+    assert not alarms(world.state)
+    world.reach(MaintenanceGoal("s1b", on=True, force=True))
+    assert alarms(world.state)["host/h5"].remedy.startswith("odysseyctl switch maintenance s1a off")
+    world.reach(HostGoal("h5", "draining"))
+    assert "host/h5" not in alarms(world.state)
+
+
 def test_force_gives_up_only_the_hosts_that_were_silent_when_it_was_said() -> None:
     world = cluster().world
     world.state = replace(world.state, present=world.state.present - {"h5"}, switches=world.state.switches - RACK)
