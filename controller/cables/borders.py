@@ -2,8 +2,9 @@
 """Whether the peer of a border is there, and has the MAC address that the inventory says.
 
 No entry leads its frames to the controller, and a TCAM has no room for one. So it is sent a burst of ARP requests
-(RFC 826), and the counters of the ports tell whether as many frames come back. Other traffic can hide a fault; to
-feign one it would have to come and go in step with the questions, twice.
+(RFC 826), and counters tell whether as many frames come back: those of the entries for its ARP, or those of the ports
+where a switch has none. There other traffic can hide a fault; to feign one it would have to come and go in step with
+the questions, twice.
 """
 
 from __future__ import annotations
@@ -14,15 +15,16 @@ from collections.abc import Callable, Mapping
 from typing import Literal
 
 from controller.cables.hearing import SMALLEST_FRAME, received, send
-from controller.entries.flows import ETH_ARP
-from controller.intent.fabric import Border
+from controller.entries.flows import COOKIE_OWNER_MASK, ETH_ARP, Kind, crc_owner, make_cookie
+from controller.intent.fabric import Border, SwitchPort
+from controller.switches.channel import ChannelError
 from controller.switches.switches import Switches
 
 BURST = 12
 WATCH_SECONDS = 30.0
 AGAIN_SECONDS = 5.0  # while another MAC address is suspected
 SURE = 4  # times in a row; where a peer is silent, a dozen other frames a second feign one in sixteen
-PAUSE = 0.5  # seconds for the answers, and for a switch to count them
+PAUSE = 0.75  # seconds for the answers, and for a switch to count them: Open vSwitch does so twice a second
 BROADCAST = (1 << 48) - 1
 Peer = Literal["answers", "other MAC", "silent", "unknown"]
 
@@ -74,11 +76,11 @@ async def peer_of(switches: Switches, fabric_mac: int, border: Border) -> Peer:
     ports = {port for port in border.ports if switches.connection(port.switch) is not None}
 
     async def answers(destination: int) -> bool:
-        before = await received(switches, ports)
+        before = await _counted(switches, border, ports)
         for port in ports:
             await send(switches, port.switch, [(port.number, request(fabric_mac, border, destination))] * BURST)
         await asyncio.sleep(PAUSE)
-        after = await received(switches, ports)
+        after = await _counted(switches, border, ports)
         return 2 * sum(after[port] - before[port] for port in before.keys() & after.keys()) > BURST
 
     if not ports:
@@ -89,6 +91,21 @@ async def peer_of(switches: Switches, fabric_mac: int, border: Border) -> Peer:
             return "answers"
         elsewhere.append(await answers(BROADCAST))
     return "other MAC" if all(elsewhere) else "silent"
+
+
+async def _counted(switches: Switches, border: Border, ports: set[SwitchPort]) -> dict[SwitchPort, int]:
+    """How many frames that may be answers each port has received, as far as its switch tells."""
+    cookie, counts = make_cookie(Kind.BORDER, crc_owner(border.name), 0), {}
+    for port in ports:
+        if (connection := switches.connection(port.switch)) is None:
+            continue
+        try:
+            reading = await connection.channel.read_flows(cookie, COOKIE_OWNER_MASK)
+        except ChannelError:
+            continue
+        arp = [one.packets for one in reading.entries if one.entry.match.get("arp_spa") is not None]
+        counts.update({port: sum(arp)} if arp else await received(switches, {port}))
+    return counts
 
 
 def request(fabric_mac: int, border: Border, destination: int) -> bytes:

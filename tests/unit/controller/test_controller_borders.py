@@ -4,11 +4,14 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from unittest.mock import AsyncMock
 
 import pytest
 
 from controller.cables import borders
+from controller.entries.flows import ETH_ARP
+from controller.switches.channel import CountedEntry, FlowReading
 from tests.unit.controller import samples
 from tests.unit.controller.participant_rig import Rig
 
@@ -33,3 +36,20 @@ async def test_who_asks_during_a_round_gets_its_answers(rig: Rig, monkeypatch: p
     monkeypatch.setattr(borders, "peer_of", asked := AsyncMock(return_value="silent"))
     assert await asyncio.gather(*(rig.participant.peers.ask() for _ in range(3))) == [{"edge": "silent"}] * 3
     assert asked.await_count == 1
+
+
+@pytest.mark.parametrize("expected", ["answers", "other MAC", "silent"])
+async def test_much_traffic_is_no_answer(rig: Rig, monkeypatch: pytest.MonkeyPatch, expected: str) -> None:
+    await rig.carry_out(samples.shop())
+    switch, traffic = rig.switches["sw1"], itertools.count(step=1000)
+    heard = {"answers": (b"",), "other MAC": (b"\xff" * 6,), "silent": ()}[expected]
+
+    async def read_flows(cookie: int, mask: int) -> FlowReading:
+        counts = {(ETH_ARP, 0xFFFF): sum(frame.startswith(heard) for _, frame in switch.packets)}
+        kinds = {one: one.match.get("eth_type") or (0, 0) for one in switch.tables if one.cookie & mask == cookie}
+        return FlowReading(tuple(CountedEntry(one, counts.get(kinds[one], next(traffic)), 0, 0) for one in kinds), 0)
+
+    monkeypatch.setattr(switch, "read_flows", read_flows)
+    monkeypatch.setattr(borders, "received", AsyncMock(side_effect=lambda _, at: dict.fromkeys(at, next(traffic))))
+    monkeypatch.setattr(borders, "PAUSE", 0)
+    assert await rig.participant.peers.ask() == {"edge": expected}
