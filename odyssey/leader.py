@@ -193,7 +193,7 @@ class Leader:
             ImageQueries(view, questions, self.images, engine), Deciding(self.decider, self.events), scaling, views,
             Checkup(view, questions, hub, alarms), Names(view, self.naming),
         ]  # fmt: skip
-        alarms.sources.append(self.naming.alarms)
+        alarms.sources += [self.naming.alarms, self.images.alarms]
         runs = Runs(engine, hub, config.limits.run_time)
         self.inside = Inside(view, self.events, hub, self.roles, runs, engine.starting, self.audit.recorder)
         self.process.metrics.append(Figures(view, questions, self.scaling, self.scaler).now)

@@ -13,9 +13,11 @@ import random
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
+from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.holdings import Needs
 from odyssey.model.inventory import Host
 from odyssey.model.references import familiar, has_digest, registry_of
+from odyssey.model.sight import shortened
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.planning.images import users
@@ -23,6 +25,7 @@ from odyssey.planning.steps import Fetch
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
+from rdmp.texts import named
 
 FETCH_SECONDS = 3600.0
 """How long a host may take to get one image."""
@@ -53,6 +56,11 @@ class Images:
         self._hub = hub
         self._view = view
         self._questions = questions
+        self._single: Sequence[Alarm] = ()
+
+    def alarms(self) -> Sequence[Alarm]:
+        """Images of nodes of which the last round could make no second copy."""
+        return self._single
 
     async def bring(self, images: Iterable[Fetch], told: Told = lambda *_: None) -> dict[str, str]:
         """Get images to hosts, all at once; returns by host why one could not be had."""
@@ -223,7 +231,8 @@ class Images:
 
         A loaded image is in no registry, and a tag may have moved there.
         """
-        running = frozenset(node.image_id for node in self._view.state().nodes.values() if node.image_id)
+        nodes, single = self._view.state().nodes, []
+        running = frozenset(node.image_id for node in nodes.values() if node.image_id)
         held = await self._questions.holdings(Needs(images=running))
         metal = {name: host.metal for name, host in self._hosts().items() if name in held and host.nodes}
         if len(set(metal.values())) == 1:  # else machines of one hypervisor count as one: they are lost together
@@ -232,14 +241,22 @@ class Images:
             holders = [host for host in metal if image in held[host].images]
             if len({metal[host] for host in holders}) == 1 and any(held[host].exchange for host in holders):
                 with contextlib.suppress(RpcError):  # no engine answers, which has an alarm of its own
-                    await self._copy(image, {host for host in metal if metal[host] != metal[holders[0]]})
+                    if why := await self._copy(image, {host for host in metal if metal[host] != metal[holders[0]]}):
+                        of = sorted(name for name, node in nodes.items() if node.image_id == image)
+                        text = f"the image of {named(of)} would be lost with {metal[holders[0]]}: {why}"
+                        remedy = "odysseyctl doctor looks at disks and at port 7422; it is tried again every minute"
+                        single.append(Alarm(Severity.MINOR, f"image/{image}", text, remedy))
+        self._single = single
 
-    async def _copy(self, image: str, hosts: Collection[str]) -> None:
-        """Get an image to one of these hosts. Raises RpcError."""
+    async def _copy(self, image: str, hosts: Collection[str]) -> str:
+        """Get an image to one of these hosts; returns why it could not be done, else nothing. Raises RpcError."""
+        why = ""
         for host in [one for one in await self._by_room() if one in hosts][:TAKERS]:
             if not (failed := await self.bring([Fetch(host, image, None)])):
-                return
+                return ""
             _log.warning("%s could not get a second copy of image %s: %s", host, image, failed[host])
+            why = why or f"{host} could not get a second copy: {shortened(failed[host])}"
+        return why
 
     async def tidy(self, *, everything: bool, hosts: Collection[str] | None = None) -> list[Mapping[str, Any]]:
         """Have hosts remove images that nobody needs; returns those that went, each with its `host`."""

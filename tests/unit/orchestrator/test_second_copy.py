@@ -23,6 +23,7 @@ from tests.unit.planning.worlds import network, platform, running
         ("m1 h2", "h3 m1 h2", ""),
         ("h2", "removed h3 h2", "h3"),
         ("h2", "h1 h3 h2", "h1 h3"),
+        ("h2", "h1 h2", "h1"),
     ],
 )
 async def test_the_copy_goes_where_it_is_not_lost_with_the_first(holders: str, by_room: str, asked: str) -> None:
@@ -38,3 +39,8 @@ async def test_the_copy_goes_where_it_is_not_lost_with_the_first(holders: str, b
     with patch.multiple(images, _by_room=AsyncMock(return_value=by_room.split()), _spread=spread):
         await images._replicate()
     assert [call.args[2][0] for call in spread.call_args_list] == asked.split()
+    alarm = "the image of shop-app-1 would be lost with h2: h1 could not get a second copy: no way"
+    assert [one.text for one in images.alarms()] == ([alarm] if asked == "h1" else [])
+    held.update(dict.fromkeys(held, Holdings({image: image})))
+    await images._replicate()
+    assert not images.alarms()
