@@ -159,6 +159,15 @@ class Listed:
         """The node that it belongs to, None for one in the pool and for a copy."""
         return node_of(self.name, self.labels)
 
+    @property
+    def is_aside(self) -> bool:
+        return self.name.endswith(aside_name("", self.id))
+
+
+def aside_name(name: str, container: str) -> str:
+    """The name under which a dead container with this id stays, where the engine cannot remove it."""
+    return f"{name}.dead-{container[:12]}"
+
 
 def node_of(name: str, labels: Mapping[str, str]) -> str | None:
     """The node of a container. Labels alone do not tell: `docker commit` hands them on to whatever runs that image."""

@@ -113,6 +113,7 @@ class DockerDriver(HostDriver):
         self._health_commands: dict[str, tuple[str, ...]] = {}
         self._live_restore = False
         self._info: Mapping[str, Any] = {}
+        self._aside: list[str] = []  # as `nodes` saw them last, which spares each observation a second list
         self._info_until = 0.0
         self._tidied = False
 
@@ -372,6 +373,7 @@ class DockerDriver(HostDriver):
     @as_node_errors
     async def nodes(self) -> Mapping[str, NodeFacts]:
         listed = [Listed.parse(item) for item in await self._engine.containers(self._owner.filters())]
+        self._aside = sorted(item.name for item in listed if item.is_aside)
         sandboxes = {item.node: item for item in listed if item.role == SANDBOX}
         workloads = {item.node: item for item in listed if item.role == WORKLOAD}
         names = sorted(name for name in {*sandboxes, *workloads} if name is not None)
@@ -432,6 +434,8 @@ class DockerDriver(HostDriver):
         engine = {"version": self._info["ServerVersion"], "liveRestore": bool(self._info.get("LiveRestoreEnabled"))}
         with contextlib.suppress(OSError):  # the agent's unit hides some folders, such as /home
             engine["disk"] = await asyncio.to_thread(room, Path(self._info["DockerRootDir"]))
+        if self._aside:
+            engine["dead"] = self._aside
         return HostFacts(images=images, engine=engine, nics=nics)
 
     @as_node_errors

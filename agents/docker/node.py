@@ -21,6 +21,7 @@ from agents.docker.containers import (
     Owner,
     Paths,
     Policy,
+    aside_name,
     is_init,
     sandbox_name,
     workload_config,
@@ -253,7 +254,7 @@ class NodeContainers:
             left = None if error.unreachable else await self._ours(container.id)
             if left is None or left.status != "dead":
                 raise
-            aside = f"{container.name}.dead-{container.id[:12]}"
+            aside = aside_name(container.name, container.id)
             await self._engine.run(f"rename container {container.name}", lambda api: api.rename(container.id, aside))
             _log.warning("%s; once that is mended: docker rm %s", error, aside)
 

@@ -15,7 +15,7 @@ from datetime import datetime
 from odyssey.model import fabric_alarms, machine_alarms, place_alarms
 from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
-from odyssey.model.journal_alarms import is_unkept, journals
+from odyssey.model.journal_alarms import dead_containers, is_unkept, journals
 from odyssey.model.naming import full_key, is_controller, network_document
 from odyssey.model.revisions import BY_HAND, FAILED, PAUSED, in_short
 from odyssey.model.sight import (
@@ -51,7 +51,7 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
         _fenced, _twins, fabric_alarms.controllers, place_alarms.places, fabric_alarms.switches, _frozen, _hosts,
         _drains, _networks, _rollouts, journals, fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders,
         _transactions, fabric_alarms.netconf, _certificates, _disks, machine_alarms.hypervisors, _left_open,
-        fabric_alarms.stranded,
+        fabric_alarms.stranded, dead_containers,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}

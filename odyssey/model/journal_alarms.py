@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Agents whose journal is not the one that they had: it is lost, or a snapshot of the host was put back."""
+"""Hosts that hold other things than the store says: a journal is lost or old, or a container could not be removed."""
 
 from __future__ import annotations
 
@@ -28,6 +28,14 @@ def journals(sight: Sight) -> Iterator[Alarm]:
             text = f"the agent of {host} has an old journal: it keeps {named(strays)}, which no switch knows there"
             remedy = "odysseyctl store doubt, then odysseyctl store settle, stops what belongs nowhere (docs/backup.md)"
             yield Alarm(Severity.MAJOR, f"strays/{host}", text, remedy)
+
+
+def dead_containers(sight: Sight) -> Iterator[Alarm]:
+    for host, told in sorted(sight.agents.items()):
+        if dead := part(told, "docker").get("dead"):
+            text = f"Docker on {host} could not remove {named(dead)}, whose image and volumes cannot be removed either"
+            remedy = f"on {host}: docker rm {dead[0]}; it tells what hinders"
+            yield Alarm(Severity.MINOR, f"disk/{host}/dead", text, remedy)
 
 
 def is_unkept(sight: Sight, node: Json) -> bool:

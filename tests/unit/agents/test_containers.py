@@ -288,3 +288,4 @@ async def test_a_container_that_cannot_be_removed_gives_up_its_name_only_if_it_i
     state["Status"] = "dead"
     await nodes.remove("a-b-1", None)
     client.rename.assert_called_once_with("1", "a-b-1.dead-1")
+    assert [Listed("1", name, labels, "dead", "").is_aside for name in ("a-b-1", "a-b-1.dead-1")] == [False, True]

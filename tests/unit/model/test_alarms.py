@@ -380,3 +380,8 @@ def test_the_commands_at_the_end_of_a_reason_are_told_whole() -> None:
         " node rm postgresql-db-2, then odysseyctl node add postgresql/db --name postgresql-db-2 --new-volume"
     )
     assert reason in one(sight(fabric=Silence(reason))).text
+
+
+def test_a_dead_container_that_was_put_aside_is_minor() -> None:
+    found = one(sight(agents={"h2": {**observed("h2"), "docker": {"dead": ["shop-db-1.dead-1"]}}}))
+    assert found.severity is Severity.MINOR and found.remedy.startswith("on h2: docker rm shop-db-1.dead-1")
