@@ -334,6 +334,8 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
         remedy += "odysseyctl platform apply FILE --new-volume"
     elif why.startswith(IN_WORK):
         remedy = "wait for it; docs/operations.md tells what to do about a command that does not end"
+    elif why.startswith(NO_ROOM) and "the node's volume is on" in why:
+        remedy = "only the host with its volume can take it: mend what is said of that one"
     elif why.startswith(NO_ROOM):
         remedy = "make room on a host, or add one; odysseyctl host ls shows them"
     elif why.startswith(NO_QUOTA):

@@ -385,3 +385,10 @@ def test_the_commands_at_the_end_of_a_reason_are_told_whole() -> None:
 def test_a_dead_container_that_was_put_aside_is_minor() -> None:
     found = one(sight(agents={"h2": {**observed("h2"), "docker": {"dead": ["shop-db-1.dead-1"]}}}))
     assert found.severity is Severity.MINOR and found.remedy.startswith("on h2: docker rm shop-db-1.dead-1")
+
+
+def test_no_further_host_is_advised_for_a_node_that_its_volume_binds() -> None:
+    left = {key: value for key, value in documents().items() if key != "node/shop-db-1"}
+    why = "no host can take 1 cpus for shop-db-1: h1: the node's volume is on h3; h3: its switches are out of use"
+    remedies = {alarm.subject: alarm.remedy for alarm in alarms_of(sight(documents=left, waits={"shop/db": why}))}
+    assert remedies["network/shop/db"].startswith("only the host with its volume")
