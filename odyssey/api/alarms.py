@@ -116,7 +116,7 @@ class Alarms:
     async def look(self) -> Sight:
         """Ask everybody."""
         await self._all_back()
-        before = dict(self._view.documents)
+        before, held = dict(self._view.documents), self._in_work()
         connected = frozenset(self._hub.connected("agent", *PARTICIPANTS))
         inventory = self._view.state().inventory
         hosts = [name for name in (inventory.hosts if inventory else ()) if name in connected]
@@ -128,8 +128,8 @@ class Alarms:
         own = self._vitals(sorted(connected))
         vitals, domains, (fabric, netconf, *seen) = await asyncio.gather(own, hypervisors, questions)
         agents = dict(zip(hosts, seen, strict=True))
-        held = self._view.held(rfc3339(time.time() - WAIT_SECONDS))
-        # Of what changed while they were asked, answers may tell how it was.
+        held |= self._in_work()
+        # Of what changed or was carried out while they were asked, answers may tell how it was.
         held |= {key for key, document in self._view.documents.items() if document is not before.get(key)}
         held |= before.keys() - self._view.documents.keys()
         return Sight(
@@ -142,6 +142,10 @@ class Alarms:
             left_open=left_open(self._view.state()),
             revoked=frozenset(self.revoked()),
         )  # fmt: skip
+
+    def _in_work(self) -> frozenset[str]:
+        """The objects of transactions that are not late yet."""
+        return frozenset(self._view.held(rfc3339(time.time() - WAIT_SECONDS)))
 
     async def _ask(self, name: str, method: str) -> Told:
         return await self._questions.told(name, method, {}) if name in self._questions.present() else {}

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from odyssey.deciding.verdicts import Kind
+from odyssey.model.sight import PROVING, STARTING
 from odyssey.model.state import ADMITTED, STANDBY
 
 COMING = "coming"
@@ -185,5 +186,5 @@ def _waits(terms: Terms, start: Mapping[int, int], admit: Sequence[str], live: I
     if terms.paused:
         return "it is paused"
     if any(member.phase == COMING for member in live):
-        return "new nodes get their image, start and have to become healthy"
-    return "the canary is watched" if terms.canary is not None else "new nodes have to prove themselves"
+        return STARTING
+    return "the canary is watched" if terms.canary is not None else PROVING

@@ -399,8 +399,7 @@ def _drains(sight: Sight) -> Iterator[Alarm]:
     """Hosts that are not emptied, because nobody can take their nodes."""
     for document, use in sorted(sight.documents.items()):
         host = document.removeprefix("host/")
-        left = [_key(node) for node in sight.nodes_on(host)]
-        why = next((sight.waits[key] for key in left if key in sight.waits), None)
+        why = sight.hindrance(map(_key, sight.nodes_on(host)))
         if document.startswith("host/") and use["use"] == EMPTIED and why is not None:
             way = "start that agent" if "until the agent of" in why else "make room"
             remedy = f"{way}, or end the drain: odysseyctl host uncordon {host}"

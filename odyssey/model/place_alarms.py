@@ -121,7 +121,7 @@ def _unfinished(sight: Sight, place: _Place) -> Alarm | None:
     if not _draining(sight, place_document(place.name)):
         return None
     keys = {f"{node['platform']}/{node['network']}" for host in place.hosts for node in sight.nodes_on(host)}
-    if (why := next((sight.waits[key] for key in sorted(keys) if key in sight.waits), None)) is None:
+    if (why := sight.hindrance(sorted(keys))) is None:
         return None
     remedy = f"make room, or end the drain: {command(place.name, 'uncordon')}"
     return Alarm(Severity.MINOR, place.subject, f"{called(place.name)} is not empty yet: {why}", remedy)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
@@ -25,6 +25,9 @@ NO_MACHINE = "none can be made"
 """In what a pool waits for that lacks a machine."""
 IN_WORK = "a call works on it"
 """Begins what a network waits for while a call holds it."""
+STARTING = "new nodes get their image, start and have to become healthy"
+PROVING = "new nodes have to prove themselves"
+"""With `STARTING`, what a network waits for while all goes well."""
 MEND_REFUSAL = "mend what it was refused for; odysseyctl events --topic switch.refused has the whole reason"
 """The remedy for a switch that the controller turns away."""
 
@@ -184,6 +187,10 @@ class Sight:
     def hung(self) -> Sequence[str]:
         """Those of them that have power: somebody has a carrier on a cable to them, and so goes on sending there."""
         return [name for name in self.away if not self.switches[name].get("refused") and self._has_carrier(name)]
+
+    def hindrance(self, keys: Iterable[str]) -> str | None:
+        """What the first of these networks waits for that needs more than time."""
+        return next((why for why in map(self.waits.get, keys) if why not in (None, STARTING, PROVING)), None)
 
     def refusal(self, switch: str) -> str:
         """Why the controller turns a switch away, in use or not; empty if it does not."""

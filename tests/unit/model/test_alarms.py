@@ -11,7 +11,7 @@ import pytest
 from controller.intent.fabric import SwitchPort
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.alarms import WAIT_SECONDS, alarms_of, alarms_of_platform
-from odyssey.model.sight import Sight, Silence
+from odyssey.model.sight import PROVING, Sight, Silence
 from rdmp.moment import rfc3339
 from rdmp.tls import DAY, Certificate, Identity
 from tests.unit.controller import samples
@@ -357,6 +357,7 @@ def test_why_a_drain_waits_is_told_to_its_end() -> None:
     state = documents() | {"host/h3": {"use": "draining"}}
     why = f"{'a long reason, ' * 20}and what to do"
     assert one(sight(documents=state, waits={"shop/db": why})).text == f"h3 is not empty yet: {why}"
+    assert not alarms_of(sight(documents=state, waits={"shop/db": PROVING}))
 
 
 @pytest.mark.parametrize(("free", "whose"), [(1 << 39, "Docker on h1"), (0, "h1")], ids=["two disks", "one disk"])
