@@ -70,6 +70,10 @@ def script(monkeypatch: pytest.MonkeyPatch) -> Script:
     return Script()
 
 
+async def listened() -> None:
+    await asyncio.gather(*(task for task in asyncio.all_tasks() if task.get_name() == "listening to silent hosts"))
+
+
 def asking(script: Script) -> Witnesses:
     view = StateView()
     view.documents = cast(Any, documents())
@@ -106,7 +110,7 @@ async def test_a_host_with_a_carrier_is_lost_when_nothing_comes_from_it(script: 
     found = asking(script)
     script.connected, script.heard = {"h1", "h3"}, False
     assert await found.lost() == {}, "it is asked first"
-    await asyncio.sleep(0.01)
+    await listened()
     assert "nothing comes from it" in (await found.lost())["h2"]
     script.connected.add("h2")
     assert await found.lost() == {}
@@ -116,7 +120,7 @@ async def test_a_switch_that_reconnects_makes_no_host_deaf(script: Script, monke
     found = asking(script)
     script.connected, script.heard, script.unasked = {"h1", "h3"}, False, ["sw1"]
     await found.lost()
-    await asyncio.sleep(0.01)
+    await listened()
     assert await found.lost() == {}
     report = samples.report()
     report["switches"]["sw1"] |= {"connected": False, "isolated": True}
