@@ -93,7 +93,8 @@ class Rollout:
     """How far revision `to` has taken the place of revision `before`; `newest` is the highest number ever given.
 
     A network that never changed has revision 1 throughout, and no document. `judged` tells whether a canary was found
-    good, or none was asked for. `at` (RFC 3339) is when it came into this state, `by` who wished for it.
+    good, or none was asked for. `at` (RFC 3339) is when it came into this state, `by` who wished for it. `meant` is
+    the image of the last apply, where an undo has left that while something of the apply was still put off.
     """
 
     before: int = 1
@@ -104,6 +105,7 @@ class Rollout:
     reason: str = ""
     at: str = ""
     by: str = ""
+    meant: str | None = None
 
     @property
     def active(self) -> bool:
@@ -139,14 +141,14 @@ class Rollout:
         """Parse the document ``rollout/<key>``."""
         return cls(
             document["from"], document["to"], document["newest"], document["state"], document["judged"],
-            document["reason"], document.get("at", ""), document.get("by", ""),
+            document["reason"], document.get("at", ""), document.get("by", ""), document.get("meant"),
         )  # fmt: skip
 
     def document(self) -> dict[str, Any]:
         """The document ``rollout/<key>``."""
         return {
             "from": self.before, "to": self.to, "newest": self.newest, "state": self.state, "judged": self.judged,
-            "reason": self.reason, "at": self.at, "by": self.by,
+            "reason": self.reason, "at": self.at, "by": self.by, **({"meant": self.meant} if self.meant else {}),
         }  # fmt: skip
 
 

@@ -45,6 +45,7 @@ def revise(builder: Builder, draft: Draft, platform: Platform, gaining: Containe
             _change(builder, draft, network, new)
         except PlanRefused as refused:
             faults += refused.faults
+        _confirm(builder.now, draft, network.key)
     if faults:
         raise PlanRefused(*by_path(faults))
 
@@ -77,18 +78,26 @@ def _all_carry(now: Snapshot, key: str) -> bool:
 
 def departed(now: Snapshot, platform: Platform) -> frozenset[str]:
     """As `replaced`, for a document that was applied before, and without asking hosts what its tags mean."""
-    return replaced(now, platform) | {one.key for one in platform.networks.values() if _went_back(now, one)}
+    undone = (one for one in platform.networks.values() if now.rollout(one.key).meant is not None)
+    return replaced(now, platform) | {one.key for one in undone if loaded_image(one.image, now) is None}
 
 
-def _went_back(now: Snapshot, network: Network) -> bool:
-    """Whether a later image than the wanted one has come under a name that only hosts know."""
-    key = network.key
-    if key not in now.networks or loaded_image(network.image, now) is not None:
-        return False
-    made = {number: now.made(key, number) for number in now.numbers(key)}
-    images = {number: one.image_id for number, one in made.items() if one and one.recipe == network.recipe}
-    earlier = list(dict.fromkeys(filter(None, images.values())))[:-1]
-    return images.get(now.rollout(key).wanted) in earlier
+def _meant(now: Snapshot, network: Network, number: int) -> str | None:
+    """`Rollout.meant` once a revision is wanted without an apply; a new one has the image of the wanted one."""
+    key, rollout = network.key, now.rollout(network.key)
+    last, coming = now.revision(key, rollout.to), now.revision(key, number) or now.revision(key, rollout.wanted)
+    if network.platform not in now.wanted or last is None or coming is None:
+        return None
+    meant = rollout.meant or last.image_id
+    return None if meant == coming.image_id else meant
+
+
+def _confirm(now: Snapshot, draft: Draft, key: str) -> None:
+    """What is wanted after an apply is what that apply means, also if it is an earlier image."""
+    changed = draft.changes.get(rollout_document(key))
+    rollout = now.rollout(key) if changed is None else Rollout.parse(changed)
+    if rollout.meant is not None:
+        draft.change(rollout_document(key), replace(rollout, meant=None).document())
 
 
 def _is_tried(now: Snapshot, network: Network) -> bool:
@@ -175,8 +184,8 @@ def _change(builder: Builder, draft: Draft, network: Network, new: Revision) -> 
 def begun(now: Snapshot, network: Network, number: int) -> Rollout:
     """The rollout that brings a revision to a network's nodes, over before it begins where there are none."""
     before = now.rollout(network.key)
-    newest = max(before.newest, number)
-    rollout = replace(before, before=before.safe, to=number, newest=newest, reason="", at="", by="")
+    newest, meant = max(before.newest, number), _meant(now, network, number)
+    rollout = replace(before, before=before.safe, to=number, newest=newest, reason="", at="", by="", meant=meant)
     if not _is_tried(now, network):
         return replace(rollout, state=DONE, judged=True)
     # What serves already needs no canary, and without old nodes there is nothing to compare one with.

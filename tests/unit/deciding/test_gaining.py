@@ -3,17 +3,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from ipaddress import IPv4Network
 
 import pytest
 
+from odyssey.model.holdings import Holdings
 from odyssey.planning.documents import node_spec
 from odyssey.planning.goals import plan
 from odyssey.planning.goals.rollouts import RevisionGoal
 from odyssey.planning.steps import PlanRefused
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning.wishes import apply_platform
-from tests.unit.planning.worlds import Json, running, shop
+from tests.unit.planning.worlds import Json, network, platform, running, shop
 
 
 def served(name: str, place: int = 1) -> Json:
@@ -68,3 +70,16 @@ def test_the_plan_names_it() -> None:
     state = running().state
     changes = plan(state, apply_platform(served("app")).goal(state)).changes
     assert [one.detail.endswith(".1; after the update") for one in changes if one.kind == "service"] == [True]
+
+
+def test_it_comes_after_a_tag_was_put_back() -> None:
+    cluster = Cluster(world := running(plain := platform({"app": network(1)})))
+    ids = [f"sha256:{number:064x}" for number in range(2)]
+    for image in reversed(ids):
+        held = Holdings({"demo:1": image, **{one: one for one in ids}})
+        world.state = replace(world.state, holdings=dict.fromkeys(world.state.holdings, held))
+        world.wish(apply_platform(plain))
+        cluster.settle()
+    world.wish(apply_platform(platform({"app": network(1, service={})})))
+    cluster.settle()
+    assert "service/shop/app" in world.intent
