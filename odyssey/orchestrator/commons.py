@@ -28,9 +28,16 @@ def _is_common(name: str) -> bool:
     return name == ALL_PLATFORMS or name.startswith("device/")
 
 
+def _passes(later: Work, earlier: Work) -> bool:
+    """A bad update spreads while its pause or undo waits. Only a wish for another revision could overrule the undo."""
+    service = later.call.request["SYSServiceID"]
+    revises = any(name.startswith("rollout/") for name in earlier.queued)
+    return service == "pauseRollout" or (service == "undoRollout" and not revises)
+
+
 def _goes_first(earlier: Work, later: Work) -> bool:
     """Of two wishes for one thing the later one has to stand, and applies must not keep the inventory out for ever."""
-    if earlier.queued.isdisjoint(later.queued):
+    if earlier.queued.isdisjoint(later.queued) or _passes(later, earlier):
         return False
     if concerns(earlier.call.request) == concerns(later.call.request):
         return True

@@ -247,3 +247,22 @@ async def test_a_removal_waits_for_the_first_apply(world: World) -> None:
     world.runner.may_go_on.set()
     await asyncio.gather(apply, removal)
     assert not world.view.state().platforms
+
+
+@pytest.mark.parametrize(
+    ("held", "first", "more", "urgent"),
+    [("lb", "scaleNetwork", {"count": 2}, "undoRollout"), ("app", "restartNetwork", {}, "pauseRollout")],
+)
+async def test_a_bad_update_is_stopped_past_a_call_that_waits(
+    world: World, monkeypatch: pytest.MonkeyPatch, held: str, first: str, more: Json, urgent: str
+) -> None:
+    monkeypatch.setattr("odyssey.orchestrator.engine.stands", lambda *_: [])
+    world.be_patient()
+    for version in "12":
+        app = network(1, environment={"V": version})
+        await world.apply(platform({"app": app, "lb": network(2, dependsOn={"app": ON_DB["shop/db"]})}), f"v{version}")
+    assert world.engine.locks.take([f"network/shop/{held}"], "slow")
+    call = await waiting(world, first, "first", {"platform": "shop", "Network": {"name": "app", **more}})
+    assert (await world.call(urgent, "stop", {"platform": "shop", "Network": {"name": "app"}}))["state"] == "done"
+    await world.engine.locks.release("slow")
+    assert (await call)["state"] == "done"
