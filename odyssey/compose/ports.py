@@ -43,7 +43,7 @@ class Ports:
 
     def likely(self) -> list[int]:
         """The TCP ports; first the one that is likeliest to answer when the service does."""
-        ranked = sorted(self.ports, key=lambda port: (port in _OPTIONAL, port not in self.named))
+        ranked = sorted(self.ports, key=lambda port: (port not in self.named, port in self.beside, port in _OPTIONAL))
         return [int(port[:-4]) for port in ranked if port.endswith("/tcp")]
 
 

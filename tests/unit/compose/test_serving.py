@@ -210,3 +210,11 @@ def test_localhost_stays_the_node_itself_though_it_is_an_alias() -> None:
       a: {image: a, networks: {default: {aliases: [localhost]}}}
       b: {image: b, environment: {URL: 'http://localhost:81'}}""")["b"]
     assert found["environment"] == {"URL": "http://localhost:81"} and "dependsOn" not in found
+
+
+@pytest.mark.parametrize(
+    ("ports", "user"), [([443], "depends_on: [a]"), ([5678, 9000], "environment: {URL: 'http://a:5678'}")]
+)
+def test_health_asks_a_port_of_tls_or_a_debugger_that_is_sure(ports: list[int], user: str) -> None:
+    text = f"services: {{a: {{image: nginx, ports: {ports}}}, b: {{image: b, {user}}}}}"
+    assert networks(text)["a"]["health"]["port"] == ports[0]
