@@ -199,9 +199,8 @@ def _programs(draft: Draft, source: str, files: Mapping[str, File], mount: Json)
     """
     if not files or mount.get("read_only"):
         return
-    join, target = posixpath.join, mount["target"]
-    if names := [name for name in files if name.endswith(_PROGRAMS) and "/" not in name]:
-        _files(draft, {join(target, name): (join(source, name), files[name]) for name in names}, mount)
+    programs = {name: file for name, file in files.items() if name.endswith(_PROGRAMS) and "/" not in name}
+    _folder(draft, source, programs, mount)
     if not any(map(_database, files.values())):
         text = f"{source} is taken for data; if nobody writes there, bind it with :ro, and all its files come along"
         draft.guessed("volumes", text)
@@ -213,7 +212,7 @@ def _only_read(draft: Draft, source: str, files: Mapping[str, File], mount: Json
     # These name every service, and each edit of them would replace the nodes.
     ours = set(map(posixpath.abspath, {draft.options.document, *(at.file for at in draft.project.places.values())}))
     files = {name: file for name, file in files.items() if posixpath.abspath(join(source, name)) not in ours}
-    _files(draft, {join(target, name): (join(source, name), file) for name, file in files.items()}, mount)
+    _folder(draft, source, files, mount)
     if mount.get("read_only"):
         return
     if posixpath.normpath(target) in _kept(draft)[0]:
@@ -265,6 +264,15 @@ def _related(source: str, context: str) -> bool:
 
 def _within(path: str, folder: str) -> bool:
     return path == folder or path.startswith(f"{folder.rstrip('/')}/")
+
+
+def _folder(draft: Draft, source: str, files: Mapping[str, File], mount: Json) -> None:
+    """The files of a folder, but for those over which something else is mounted, in whatever order."""
+    join = posixpath.join
+    hidden = {one.get("target") for key in ("volumes", "configs", "secrets") for one in draft.service.get(key, ())}
+    found = {join(mount["target"], name): (join(source, name), file) for name, file in files.items()}
+    if seen := {target: one for target, one in found.items() if target not in hidden}:
+        _files(draft, seen, mount)
 
 
 def _files(draft: Draft, found: Mapping[str, tuple[str, File]], mount: Json) -> None:

@@ -218,3 +218,13 @@ def test_localhost_stays_the_node_itself_though_it_is_an_alias() -> None:
 def test_health_asks_a_port_of_tls_or_a_debugger_that_is_sure(ports: list[int], user: str) -> None:
     text = f"services: {{a: {{image: nginx, ports: {ports}}}, b: {{image: b, {user}}}}}"
     assert networks(text)["a"]["health"]["port"] == ports[0]
+
+
+@pytest.mark.parametrize("folder", ["/data", "/etc/a"])
+def test_what_is_mounted_in_a_folder_hides_its_file(folder: str) -> None:
+    text = f"""services:
+      a: {{image: a, volumes: ['./prod.js:{folder}/a.js', './d:{folder}']}}
+      b: {{image: a, volumes: ['./d:{folder}'], secrets: [{{source: s, target: {folder}/a.js}}]}}
+secrets: {{s: {{file: prod.js}}}}"""
+    found = networks(text, prod_js="x", d__a_js="y")
+    assert found["a"]["files"] == {f"{folder}/a.js": {"from": "prod.js"}} and "files" not in found["b"]
