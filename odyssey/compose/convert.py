@@ -18,7 +18,7 @@ from odyssey.compose.health import awaited
 from odyssey.compose.images import full
 from odyssey.compose.jobs import give_jobs
 from odyssey.compose.keys import convert
-from odyssey.compose.mounts import of_image
+from odyssey.compose.mounts import halves, of_image
 from odyssey.compose.project import Project
 from odyssey.compose.report import Kind, Note, Report
 from odyssey.compose.talks import PORTS_LIMIT, Talks, decide, stores, through_host
@@ -62,6 +62,7 @@ def imported(project: Project, look: Look, options: Options) -> Imported:
         renamed(draft, drafts.values())
         checked(draft, talks)
         outbound(draft)
+    halves(drafts.values())
     pulled(drafts.values(), {full(draft.built) for draft in (*drafts.values(), *jobs.values())})
     networks = {draft.network: _sorted(draft.document) for draft in drafts.values()}
     document = {"platform": tidy(project.name), "networks": networks}

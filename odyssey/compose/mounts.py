@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from odyssey.compose import shapes
@@ -144,6 +144,22 @@ def of_image(draft: Draft) -> None:
             _own(draft, path, {})
             note = draft.changed if sure else draft.guessed
             note("image", f"keeps data in {path}: a volume of the node, so that an update does not leave it behind")
+
+
+def halves(drafts: Collection[Draft]) -> None:
+    """Tell who gets only the volume, or only the files, of a folder that is both for another service."""
+    mounts = [(draft, one) for draft in drafts for one in draft.service.get("volumes", ()) if one["type"] == "bind"]
+    whole = {one["source"]: draft.name for draft, one in mounts if _is_both(draft, one)}
+    for draft, one in mounts:
+        if (other := whole.get(one["source"])) is not None and not _is_both(draft, one):
+            text = f"{one['source']}: for {other} it is a volume with files over it, and this one gets only one of the"
+            draft.impossible("volumes", f'{text} two; give it the same "volumes" and "files" at {one["target"]}')
+
+
+def _is_both(draft: Draft, mount: Json) -> bool:
+    source, files = draft.from_here(mount["source"]), draft.document.get("files", {})
+    over = (one.get("from", "") for path, one in files.items() if _within(path, mount["target"]))
+    return mount["target"] in draft.document.get("volumes", ()) and any(_within(one, source) for one in over)
 
 
 def _kept(draft: Draft) -> tuple[list[str], bool]:

@@ -228,3 +228,10 @@ def test_what_is_mounted_in_a_folder_hides_its_file(folder: str) -> None:
 secrets: {{s: {{file: prod.js}}}}"""
     found = networks(text, prod_js="x", d__a_js="y")
     assert found["a"]["files"] == {f"{folder}/a.js": {"from": "prod.js"}} and "files" not in found["b"]
+
+
+@pytest.mark.parametrize(("image", "path"), [("wordpress", "/var/www/html"), ("a", "/data")])
+def test_who_sees_only_half_of_a_shared_folder_is_told(image: str, path: str) -> None:
+    text = f"services: {{a: {{image: {image}, volumes: ['./d:{path}']}}, b: {{image: b, volumes: ['./d:/www:ro']}}}}"
+    assert "for a it is a volume with files over it" in told(text, Kind.IMPOSSIBLE, d__index_php="x")
+    assert not told(text, Kind.IMPOSSIBLE)
