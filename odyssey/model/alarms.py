@@ -390,7 +390,7 @@ def _left_open(sight: Sight, platform: str | None = None) -> Iterator[Alarm]:
     """Ports that were kept for old nodes, which have stayed or come back."""
     for name, kept in sorted(sight.left_open.items()):
         if platform in (None, name):
-            text = f"what the last document of {name} closes is still open: {named(kept)}"
+            text = f"against the last document of {name}, there is still: {named(kept)}"
             remedy = "its nodes are not those of that document; apply one that says what shall run and be open: "
             yield Alarm(Severity.MINOR, f"platform/{name}", text, f"{remedy}odysseyctl platform apply FILE")
 

@@ -52,7 +52,7 @@ def between(before: Platform | None, wanted: Platform, gaining: Container[str] =
 
 
 def surplus(standing: Platform, wanted: Platform) -> Iterator[str]:
-    """What `between` has kept beyond `wanted`, in words: networks, and the places where more is open."""
+    """What `between` has kept beyond `wanted`, in words: networks, what is open, and services that wait."""
     for name, network in standing.document["networks"].items():
         if (new := wanted.document["networks"].get(name)) is None:
             yield f"network {name}"
@@ -60,6 +60,8 @@ def surplus(standing: Platform, wanted: Platform) -> Iterator[str]:
         for part in _OPENING:
             if network.get(part, {}) != new.get(part, {}):
                 yield f"the old {part} of {name}"
+        if "service" in new and "service" not in network:
+            yield f"{name} without its service address"
 
 
 def _ordered(network: Mapping[str, Any]) -> list[str]:

@@ -13,6 +13,7 @@ from odyssey.planning.documents import node_spec
 from odyssey.planning.goals import plan
 from odyssey.planning.goals.rollouts import RevisionGoal
 from odyssey.planning.steps import PlanRefused
+from odyssey.planning.watching import left_open
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning.wishes import apply_platform
 from tests.unit.planning.worlds import Json, network, platform, running, shop
@@ -51,6 +52,7 @@ def test_it_does_not_come_after_an_undo() -> None:
     world.reach(RevisionGoal("shop", "app", 1))
     cluster.settle()
     assert cluster.revisions() == {1} and "service/shop/app" not in world.intent
+    assert left_open(world.state) == {"shop": ["app without its service address"]}
 
 
 def test_one_that_a_node_could_get_meanwhile_is_refused() -> None:

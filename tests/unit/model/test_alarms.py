@@ -129,7 +129,7 @@ def test_a_rollout_that_waits_for_a_person_is_told() -> None:
 def test_what_an_undo_has_left_open_is_told_also_to_its_platform_and_to_no_other() -> None:
     seen = sight(left_open={"shop": ["the old exposedTo of lb", "network old"]})
     found = one(seen)
-    assert found.text == "what the last document of shop closes is still open: the old exposedTo of lb, network old"
+    assert found.text == "against the last document of shop, there is still: the old exposedTo of lb, network old"
     assert (alarms_of_platform(seen, "shop"), alarms_of_platform(seen, "blog")) == ((found,), ())
 
 
