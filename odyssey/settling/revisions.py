@@ -43,6 +43,8 @@ def described(spec: Json, document: Json) -> dict[str, Any]:
 
 def is_made_from(spec: Json, made: Network) -> bool:
     """Whether a node differs in nothing from a revision for which it would be replaced."""
+    if made.carries and not spec.get("serviceAddresses"):
+        return False
     told = Network.parse(made.platform, made.name, described(spec, {"subnet": str(made.subnet), "vlan": made.vlan}))
     # Without a check in the document a node has the usual one, whose port may have changed since it started.
     usual = told.health["type"] in ("tcp", "process") and {**told.health, **HEALTH} == told.health

@@ -14,6 +14,7 @@ from odyssey.planning.goals import plan
 from odyssey.planning.goals.rollouts import RevisionGoal
 from odyssey.planning.steps import PlanRefused
 from odyssey.planning.watching import left_open
+from odyssey.settling.revisions import is_made_from
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning.wishes import apply_platform
 from tests.unit.planning.worlds import Json, network, platform, running, shop
@@ -85,3 +86,12 @@ def test_it_comes_after_a_tag_was_put_back() -> None:
     world.wish(apply_platform(platform({"app": network(1, service={})})))
     cluster.settle()
     assert "service/shop/app" in world.intent
+
+
+def test_after_a_restore_no_node_is_taken_to_have_it_that_lacks_it() -> None:
+    (world := running()).wish(apply_platform(served("app")))
+    state = world.state
+    old, new = state.made("shop/app", 1), state.made("shop/app", 2)
+    assert old is not None and new is not None and state.inventory is not None
+    specs = [node_spec(state.admitted("shop/app")[0], made, state.inventory, {}) for made in (old, new)]
+    assert [is_made_from(spec, new) for spec in specs] == [False, True]
