@@ -171,4 +171,5 @@ def _show_site(out: Output, site: Site, trust: Trust, certificate: str, anchors:
         out.heading(heading)
         out.lines((f"  {line}", None) for line in lines)
     world = f"asked of {', '.join(map(str, site.forward))}" if site.forward else "refused"
-    out.heading(f"The world's names are {world} (--forward).")
+    alike = " Their order means nothing: each has to know the names of your company too." if site.forward[1:] else ""
+    out.heading(f"The world's names are {world} (--forward).{alike}")
