@@ -300,6 +300,7 @@ class Engine:
         shell = failed and goal.leaves_a_shell(before, self._view.documents)
         if shell or (failed and atomic):
             back = await self._calls.way_back(work.call) if halfway and not shell else goal.undone(before)
+            work.outdated |= halfway  # it has only the locks of what was left to do
             undone = HALFWAY if halfway and back is None else await self._undo(work, back)
             error = {**(error or {}), "undone": undone is None, "undo": undone}
         answer = work.answer(self._view, planned, end.state, error)

@@ -266,3 +266,19 @@ async def test_a_bad_update_is_stopped_past_a_call_that_waits(
     assert (await world.call(urgent, "stop", {"platform": "shop", "Network": {"name": "app"}}))["state"] == "done"
     await world.engine.locks.release("slow")
     assert (await call)["state"] == "done"
+
+
+async def test_a_way_back_that_was_kept_waits_for_its_locks(world: World) -> None:
+    def app(least: int) -> Json:
+        return network(1, scale={"min": least, "max": least + 1}, thresholds=[{"metric": "cpuPercent", "target": 60}])
+
+    await world.apply(platform({"app": app(1)}))
+    system = {"document": platform({"app": app(3), "lb": network(2, dependsOn={"app": ON_DB["shop/db"]})})}
+    world.runner.fate = lambda title: "open" if "shop-app-3" in title else "done"
+    assert (await world.call("addPlatform", "more", system, atomic=True))["state"] == "pending"
+    (cut,) = world.view.unfinished()
+    await world.log.advance(cut.id, cut.revision, {}, {}, True)
+    world.runner.fate = lambda title: "aborted" if title == "start shop-lb-1" else "done"
+    assert world.engine.locks.take(["network/shop/app"], "scaling")
+    error = (await world.call("addPlatform", "more", system, atomic=True))["error"]
+    assert len(world.view.state().admitted("shop/app")) == 3 and error["undo"]["code"] == "busy"
