@@ -435,7 +435,8 @@ def _closed(outlook: Outlook) -> Iterator[Decision]:
     for name, platform in state.wanted.items():
         keys = [network.key for network in state.platforms[name].networks.values()] if name in state.platforms else []
         held = {platform_document(name), *map(network_document, keys)}
-        whole = all(len(state.admitted(key)) >= state.networks[key].count for key in keys)
+        staying = (key for key in keys if key.partition("/")[2] in platform.networks)
+        whole = all(len(state.admitted(key)) >= state.networks[key].count for key in staying)
         if not keys or not whole or any(state.rollout(key).state != DONE for key in keys) or held & state.reserved:
             continue
         if departed(state, platform):

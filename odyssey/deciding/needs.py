@@ -66,7 +66,8 @@ def awaited(outlook: Outlook, network: Network) -> str | None:
         undone = rollout.state == UNDOING and other is not None and stuck(outlook, other) is not None
         if rollout.moving and not undone:  # an undo that waits for a host alone may last
             return f"{key} is updated first"
-    needed = missing(outlook, network)
+    coming = outlook.state.wanted.get(network.platform)  # new nodes do not need what stays open for the old ones
+    needed = missing(outlook, coming.networks.get(network.name, network) if coming is not None else network)
     if needed is not None:
         return f"no node of {needed} has served for long enough, which it needs"
     wanted = outlook.state.rollout(network.key).wanted

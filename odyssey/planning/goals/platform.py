@@ -76,6 +76,8 @@ class ApplyGoal(Goal):
             # The orchestrator starts what is missing, from what is wanted now.
             if network.key in own or (network.key in rolling and builder.now.rollout(network.key).state != PAUSED):
                 return Target(network, builder.counts[network.key])
+            if rolling and network.name not in wanted.networks:  # it may be dropped because it does not start
+                return Target(network, builder.counts[network.key])
             return to_count(builder.now, network, builder.counts[network.key])
 
         moves = any(not target(network).reached for network in meanwhile.networks.values())
