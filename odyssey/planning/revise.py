@@ -76,6 +76,12 @@ def _all_carry(now: Snapshot, key: str) -> bool:
     return all(one is not None and one.carries for one in made)
 
 
+def awaits_carriers(now: Snapshot, key: str) -> bool:
+    """Whether a new service address only waits for old nodes to go. Standby nodes do that after the rollout."""
+    made = now.made(key, now.rollout(key).wanted)
+    return made is not None and made.carries and not _all_carry(now, key)
+
+
 def departed(now: Snapshot, platform: Platform) -> frozenset[str]:
     """As `replaced`, for a document that was applied before, and without asking hosts what its tags mean."""
     undone = (one for one in platform.networks.values() if now.rollout(one.key).meant is not None)

@@ -15,7 +15,7 @@ from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.operations import listed
 from odyssey.planning.reshape import surplus
-from odyssey.planning.revise import departed
+from odyssey.planning.revise import awaits_carriers, departed
 from odyssey.planning.sparing import needed
 from odyssey.planning.steps import WatchStep
 from odyssey.planning.volumes import shares
@@ -85,7 +85,8 @@ def left_open(snapshot: Snapshot) -> dict[str, list[str]]:
 def _departs(snapshot: Snapshot, platform: str) -> bool:
     """Whether something is still to be closed by a document of which some nodes are not made, nor will be."""
     wanted = snapshot.wanted.get(platform)
-    return wanted is not None and any(snapshot.rollout(key).state == DONE for key in departed(snapshot, wanted))
+    keys = departed(snapshot, wanted) if wanted is not None else ()
+    return any(snapshot.rollout(key).state == DONE and not awaits_carriers(snapshot, key) for key in keys)
 
 
 def _closes(snapshot: Snapshot, platform: str) -> bool:

@@ -9,11 +9,12 @@ from ipaddress import IPv4Network
 import pytest
 
 from odyssey.model.holdings import Holdings
+from odyssey.model.state import STANDBY
 from odyssey.planning.documents import node_spec
 from odyssey.planning.goals import plan
 from odyssey.planning.goals.rollouts import RevisionGoal
-from odyssey.planning.steps import PlanRefused
-from odyssey.planning.watching import left_open
+from odyssey.planning.steps import PlanRefused, WatchStep
+from odyssey.planning.watching import left_open, stands
 from odyssey.settling.revisions import is_made_from
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning.wishes import apply_platform
@@ -95,3 +96,14 @@ def test_after_a_restore_no_node_is_taken_to_have_it_that_lacks_it() -> None:
     assert old is not None and new is not None and state.inventory is not None
     specs = [node_spec(state.admitted("shop/app")[0], made, state.inventory, {}) for made in (old, new)]
     assert [is_made_from(spec, new) for spec in specs] == [False, True]
+
+
+def test_the_call_waits_for_it_while_an_old_standby_node_goes() -> None:
+    cluster = Cluster(world := running())
+    old = replace(world.state.admitted("shop/app")[0], name="shop-app-9", phase=STANDBY)
+    world.wish(apply_platform(served("app")))
+    asked = world.state
+    cluster.settle()
+    state = replace(asked, rollouts=world.state.rollouts, nodes={**world.state.nodes, old.name: old})
+    (standing,) = stands(state, WatchStep({"shop/app": 2}), {})
+    assert (standing.text, standing.over) == ("done, 2 of 2 nodes have revision 2", False)
