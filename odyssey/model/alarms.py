@@ -321,7 +321,9 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     """A network with fewer nodes than it should have, unless that is being changed."""
     platform, network = key.split("/")
     why = sight.waits.get(key, "")
-    changing = any(one == network_document(key) or one.startswith(f"node/{platform}-{network}-") for one in sight.held)
+    # A call starts the networks of a platform in turn.
+    nodes = f"node/{platform}-" if why.startswith(IN_WORK) else f"node/{platform}-{network}-"
+    changing = any(one == network_document(key) or one.startswith(nodes) for one in sight.held)
     if changing and " failed before: " not in why:
         return
     wanted = sight.documents[network_document(key)]["count"]

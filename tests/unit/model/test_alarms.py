@@ -232,6 +232,14 @@ def test_what_a_transaction_is_changing_is_no_fault() -> None:
     assert alarms_of(sight(documents=fewer, held=frozenset({"network/shop/app"}))) == ()
 
 
+def test_a_network_that_waits_for_its_turn_in_a_call_is_no_fault_until_that_is_late() -> None:
+    fewer = {key: value for key, value in documents().items() if key != "node/shop-app-2"}
+    waits, held = {"shop/app": "a call works on it: start shop-db-1"}, frozenset({"node/shop-db-1"})
+    assert alarms_of(sight(documents=fewer, waits=waits, held=held)) == ()
+    assert one(sight(documents=fewer, waits=waits)).subject == "network/shop/app"
+    assert one(sight(documents=fewer, held=held)).subject == "network/shop/app"
+
+
 def test_data_on_a_host_that_left_the_inventory_comes_back_by_the_inventory() -> None:
     state = documents()
     del state["node/shop-db-1"]
