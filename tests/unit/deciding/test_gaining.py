@@ -107,3 +107,20 @@ def test_the_call_waits_for_it_while_an_old_standby_node_goes() -> None:
     state = replace(asked, rollouts=world.state.rollouts, nodes={**world.state.nodes, old.name: old})
     (standing,) = stands(state, WatchStep({"shop/app": 2}), {})
     assert (standing.text, standing.over) == ("done, 2 of 2 nodes have revision 2", False)
+
+
+@pytest.mark.parametrize("before", [(0, 1), (1, 0), (1, 1)])
+@pytest.mark.parametrize("after", [(0, 0), (0, 1), (1, 0), (1, 1)])
+def test_it_comes_whatever_the_counts_and_wherever_the_call_is_taken_up(
+    before: tuple[int, int], after: tuple[int, int]
+) -> None:
+    def app(count: int, standby: int) -> Json:
+        return network(1, scale={"min": 0, "max": 1, "count": count, "standby": standby})
+
+    begun = running(platform({"app": app(*before), "old": network(2)}))
+    goal = apply_platform(platform({"app": {**app(*after), "service": {}}})).goal(begun.state)
+    for step in plan(begun.state, goal).steps:
+        begun.carry_out(step)
+        (world := begun.copy()).reach(goal)
+        Cluster(world).settle()
+        assert "service/shop/app" in world.intent and not plan(world.state, goal).steps

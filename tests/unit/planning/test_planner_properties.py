@@ -14,7 +14,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from odyssey.model import Snapshot
+from odyssey.model.platform import Platform
 from odyssey.planning.goals import ApplyGoal, Goal, plan
+from odyssey.planning.revise import gains_service
 from odyssey.planning.steps import (
     DrainStep,
     PlanOptions,
@@ -132,14 +134,18 @@ FABRICS: tuple[dict[str, str], ...] = ({}, {**ONE_TABLE, "reflects": "yes"}, ONE
 
 
 def attempt(world: World, wish: Wish) -> Goal | None:
-    """The goal of a wish, or None if it is refused; a refusal names paths."""
+    """The goal of a wish, or None if it is refused; a refusal names paths.
+
+    None also where nodes need a new service address: no plan reaches that alone (tests/unit/deciding/test_gaining.py).
+    """
     try:
         goal = wish.goal(world.state)
         plan(world.state, goal)
     except PlanRefused as refused:
         assert refused.faults and all(fault.path.startswith("$") for fault in refused.faults)
         return None
-    return goal
+    wanted = Platform.parse(goal.document).networks if isinstance(goal, ApplyGoal) else {}
+    return None if any(gains_service(world.state, one) for one in wanted.values()) else goal
 
 
 def remember(world: World, data: st.DataObject) -> None:
