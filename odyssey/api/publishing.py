@@ -46,7 +46,9 @@ class EventRate:
         self._rates.charge(who, now, len(json.dumps(data)) // EVENT_BYTES)
 
 
-def misuse(publisher: Subject, topic: str, data: Mapping[str, Any], host_of: Callable[[str], str | None]) -> str | None:
+def misuse(
+    publisher: Subject, topic: str, data: Mapping[str, Any], host_of: Callable[[str], str | None]
+) -> str | None:
     """Why a participant may not tell this, None if it may; `host_of` gives the host of a node that there is.
 
     A node that there is no more is nobody's: what its host told of its end may come late.

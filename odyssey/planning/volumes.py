@@ -230,7 +230,9 @@ def volume_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
                 yield f'{image}: after an update or a repair new nodes begin without that data; name it in "volumes"'
 
 
-def _left_behind(starting: Iterable[NodeState], after: Snapshot, known: Mapping[At, Volume]) -> dict[str, list[str]]:
+def _left_behind(
+    starting: Iterable[NodeState], after: Snapshot, known: Mapping[At, Volume]
+) -> dict[str, list[str]]:
     """By network the volumes that starting nodes had and will not have, on another host or by another document.
 
     Where a volume of its document begins empty, that is told by itself.
