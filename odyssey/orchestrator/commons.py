@@ -45,7 +45,7 @@ def _goes_first(earlier: Work, later: Work) -> bool:
 
 
 class Commons:
-    """Takes and frees those locks step by step, for the plans that have `ALL_PLATFORMS`."""
+    """Gives plans their locks in turn, and the common ones step by step to those that have `ALL_PLATFORMS`."""
 
     def __init__(self, locks: LockTable, limits: OrchestratorLimits, running: Mapping[str, Work]) -> None:
         """`running` is all work, in the order in which it came."""
