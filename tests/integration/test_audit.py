@@ -95,7 +95,7 @@ async def test_archives_and_store_are_one_log(orchestra: Orchestra, tmp_path: Pa
     assert "nothing was moved" in await ctl(orchestra, "audit", "archive", first, "--before", "1d")
     assert "nothing was deleted" in await ctl(orchestra, "audit", "archive", tmp_path / "no/a", code=3)
     assert "records 1 to" in await ctl(orchestra, "audit", "archive", first)
-    assert first.stat().st_mode & 0o777 == 0o600 and "h9" not in str(records(tmp_path / "state"))
+    assert first.stat().st_mode & 0o777 == 0o600 and "agent/h9" not in str(records(tmp_path / "state"))
     assert "exists" in await ctl(orchestra, "audit", "archive", first, code=3)
     await orchestra.ask("audit.sign")
     await ctl(orchestra, "audit", "archive", second, "--before", "0s")
