@@ -10,24 +10,17 @@ Format: Documentation/networking/proc_net_tcp.rst; state numbers: include/net/tc
 from __future__ import annotations
 
 import ipaddress
+import re
 import struct
-from collections.abc import Collection, Iterator, Set
+from collections import Counter
+from collections.abc import Collection, Set
 from dataclasses import dataclass
+from functools import cache
 
 _LISTEN = 0x0A
 _FIN_WAIT2 = 0x05
 _OPEN = frozenset({0x01, 0x02, 0x03, 0x04, _FIN_WAIT2, 0x08, 0x09, 0x0B, 0x0C})
-
-_Address = ipaddress.IPv4Address | ipaddress.IPv6Address
-
-
-@dataclass(frozen=True, slots=True)
-class _Entry:
-    local: _Address
-    port: int
-    remote: _Address
-    state: int
-    inode: int
+_LINE = re.compile(r": (\w+):(\w+) (\w+):\w+ (\w+)(?: +\S+){5} +(\d+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,38 +38,30 @@ def count(tables: str, known: Set[int] = frozenset(), peers: Collection[str] = (
     `known` are ports that the node listened on before: a draining server closes its listener first.
     """
     ignored = {ipaddress.ip_address(text) for text in peers}
-    entries = list(_entries(tables))
-    listening = frozenset(entry.port for entry in entries if entry.state == _LISTEN)
+    listening: set[int] = set()
+    alike: Counter[tuple[str, str, int]] = Counter()
+    for local, port, remote, state, inode in (line.groups() for line in _LINE.finditer(tables)):
+        number = int(state, 16)
+        if number == _LISTEN:
+            listening.add(int(port, 16))
+        elif number in _OPEN and not (number == _FIN_WAIT2 and inode == "0"):
+            alike[local, remote, int(port, 16)] += 1
+    # A busy server has tens of thousands of lines, and few addresses in them: each is read once.
+    address = cache(_address)
     inbound = outbound = 0
-    for entry in entries:
-        if entry.state not in _OPEN or (entry.state == _FIN_WAIT2 and entry.inode == 0):
+    for (local, remote, port), many in alike.items():
+        here, there = address(local), address(remote)
+        if here.is_loopback or there.is_loopback or here == there or there in ignored:
             continue
-        if entry.local.is_loopback or entry.remote.is_loopback or entry.local == entry.remote:
-            continue
-        if entry.remote in ignored:
-            continue
-        if entry.port in listening or entry.port in known:
-            inbound += 1
+        if port in listening or port in known:
+            inbound += many
         else:
-            outbound += 1
-    return Connections(inbound, outbound, listening)
+            outbound += many
+    return Connections(inbound, outbound, frozenset(listening))
 
 
-def _entries(tables: str) -> Iterator[_Entry]:
-    for line in tables.splitlines():
-        words = line.split()
-        if len(words) < 10 or not words[0].endswith(":"):
-            continue
-        local, port = _endpoint(words[1])
-        remote, _ = _endpoint(words[2])
-        yield _Entry(local, port, remote, int(words[3], 16), int(words[9]))
-
-
-def _endpoint(text: str) -> tuple[_Address, int]:
-    """Read `0100007F:1F90`: the address as 32 bit words in the byte order of the machine, the port as a number."""
-    address, _, port = text.partition(":")
-    packed = b"".join(struct.pack("=I", int(address[at : at + 8], 16)) for at in range(0, len(address), 8))
+def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    """Read `0100007F`: 32 bit words in the byte order of the machine."""
+    packed = b"".join(struct.pack("=I", int(text[at : at + 8], 16)) for at in range(0, len(text), 8))
     number = ipaddress.ip_address(packed)
-    if isinstance(number, ipaddress.IPv6Address) and number.ipv4_mapped:
-        return number.ipv4_mapped, int(port, 16)
-    return number, int(port, 16)
+    return (number.ipv4_mapped or number) if isinstance(number, ipaddress.IPv6Address) else number

@@ -387,7 +387,7 @@ class DockerDriver(HostDriver):
         with self._containers.open_namespace(sandbox):
             # With the namespace open the process was the sandbox's; it holds the namespace as long as it lives.
             text = await asyncio.to_thread(_read_tables, sandbox.pid)
-        found = count(text, self._listened.get(node, frozenset()), peers)
+        found = await asyncio.to_thread(count, text, self._listened.get(node, frozenset()), peers)
         self._listened[node] = self._listened.get(node, frozenset()) | found.listening
         return found
 

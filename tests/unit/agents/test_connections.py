@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
 from __future__ import annotations
 
+import ipaddress
 import sys
+from unittest import mock
 
 import pytest
 
@@ -62,3 +64,10 @@ def test_ipv4_in_ipv6_sockets() -> None:
         + line(mapped + LOOP, 80, mapped + LOOP, 40000, 1)
     )
     assert count(table) == Connections(1, 0, frozenset({80}))
+
+
+def test_a_busy_server_costs_no_address_for_each_line() -> None:
+    table = "".join(line(NODE, 8080, PEER, port, state) for port in range(500) for state in (0x01, 0x06))
+    with mock.patch("ipaddress.ip_address", wraps=ipaddress.ip_address) as read:
+        assert count(table, {8080}) == Connections(500)
+    assert read.call_count == 2
