@@ -197,7 +197,7 @@ def _fleets(fleets: list[Json]) -> Iterator[str]:
     yield "![growth](images/rdmp-growth.svg)"
     yield ""
     yield "The limit is the processor: the orchestrator is one Python thread, each message costs it 50 to 100 us with"
-    yield "TLS, each TLS handshake about 2 ms; here the agents need the same cores, three times as much. A fleet of"
+    yield "TLS, each TLS handshake 2 to 11 ms; here the agents need the same cores, three times as much. A fleet of"
     yield "more than 1,000 therefore gets a longer heartbeat than the default of 2 s (`[rdmp] heartbeat`)."
 
 
