@@ -8,15 +8,20 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, cast
 
+import pytest
+
 import schemas
 from odyssey.config import OrchestratorLimits
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.leadership import Leadership
+from odyssey.orchestrator.resync import Expected
+from odyssey.planning.documents import whole_intent
 from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.sqlite import SqliteStore
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
 from rdmp.news import News
+from tests.unit.planning.worlds import inventory
 from tests.waiting import PATIENCE
 
 
@@ -25,6 +30,7 @@ class Controllers:
 
     def __init__(self) -> None:
         self.epoch = 1
+        self.digest = schemas.digest({})
         self.reach = {"controller": 2, "controller-2": 2}
         self.before_leading: Callable[[str], Any] = lambda _: None
         self._standing = dict.fromkeys(self.reach, (False, 0))
@@ -46,7 +52,7 @@ class Controllers:
             return {}
         leads, generation = self._standing[name]
         return {
-            "intentDigest": schemas.digest({}), "open": [], "reach": self.reach[name], "leads": leads,
+            "intentDigest": self.digest, "open": [], "reach": self.reach[name], "leads": leads,
             "generation": generation,
         }  # fmt: skip
 
@@ -83,3 +89,34 @@ async def test_the_next_orchestrator_knows_which_controllers_there_were(tmp_path
     await successor.once()
     await store.close()
     assert successor.roster() == {"controller", "controller-2"}
+
+
+@pytest.mark.parametrize(
+    "rounds",  # each: the second, the switches of the first controller and of the second, and which leads after it
+    [
+        pytest.param([(1, 1, 2, 1), (19, 1, 2, 1), (22, 1, 2, 2), (99, 2, 2, 2)], id="it lasts"),
+        pytest.param([(14, 1, 2, 1), (15, 2, 2, 1), (16, 1, 2, 1), (34, 1, 2, 1), (37, 1, 2, 2)], id="back between"),
+        pytest.param([(1, 1, 2, 1), (22, 1, 2, 2), (23, 2, 1, 2), (41, 2, 1, 2), (44, 2, 1, 1)], id="the next as long"),
+        pytest.param([(1, 1, 1, 1), (99, 1, 1, 1)], id="both lack it"),
+        pytest.param([(1, 2, 3, 1), (99, 2, 3, 1)], id="the other lies"),
+    ],
+)
+async def test_a_leader_gives_way_once_another_has_reached_more_switches_for_long_enough(
+    tmp_path: Path, rounds: list[tuple[int, int, int, int]]
+) -> None:
+    store, view, hub, now = SqliteStore(tmp_path), StateView(), Controllers(), 0
+    await store.open()
+    view.apply(1, {"inventory": inventory()})
+    (expected := Expected(view, whole_intent)).refresh()
+    hub.digest, limits = expected.digest, OrchestratorLimits(leader_reach_wait=20)
+    with pytest.MonkeyPatch.context() as patch:  # it keeps the clock that it finds
+        patch.setattr(asyncio.get_running_loop(), "time", lambda: now)
+        leadership = Leadership(cast(Hub, hub), store, view, StoreDecisionLog(store, view), limits, Halt(store))
+    await leadership.once()
+    led = []
+    for one in rounds:
+        now, hub.reach["controller"], hub.reach["controller-2"], _ = one
+        await leadership.once()
+        led += [n for n, row in enumerate(leadership.status()["controllers"], 1) if row["leads"]]
+    await store.close()
+    assert led == [leads for *_, leads in rounds]
