@@ -107,7 +107,9 @@ def _away(sight: Sight, name: str) -> Alarm:
     if refused := sight.refusal(name):
         state, remedy = f"; it was refused: {refused}", MEND_REFUSAL
     text = f"{name} is not connected to the controller{state}" + ("; nothing can be changed" if sight.blocked else "")
-    if (sight.blocked or hangs) and (command := way_out(sight, name)):
+    if sight.next_leader:
+        remedy = f"wait for {sight.next_leader}, which has more switches, to take the lead; then {remedy}"
+    elif (sight.blocked or hangs) and (command := way_out(sight, name)):
         remedy += f"; to go on without it: {command}"
     severity = Severity.CRITICAL if sight.blocked or len(sight.away) == len(sight.switches) else Severity.MAJOR
     return Alarm(severity, f"switch/{name}", text, remedy, affects=tuple(ends))

@@ -190,8 +190,17 @@ class Sight:
         return not self.fabric.get("allowAbsentSwitches", False)
 
     @cached_property
+    def next_leader(self) -> str | None:
+        """The controller to which the lead is about to pass: it is in step, and has more switches than the leader."""
+        led = [one.get("reach", 0) for one in self.controllers if one["leads"]]
+        better = [one for one in self.controllers if led and one.get("inStep") and one.get("reach", 0) > led[0]]
+        return str(max(better, key=lambda one: one["reach"])["name"]) if better else None
+
+    @cached_property
     def hung(self) -> Sequence[str]:
-        """Those of them that have power: somebody has a carrier on a cable to them, and so goes on sending there."""
+        """Switches that are away and have power: somebody has a carrier on a cable to them, and goes on sending."""
+        if self.next_leader:  # they may well answer that one
+            return ()
         return [name for name in self.away if not self.switches[name].get("refused") and self._has_carrier(name)]
 
     def hindrance(self, keys: Iterable[str]) -> str | None:

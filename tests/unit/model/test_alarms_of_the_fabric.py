@@ -149,3 +149,16 @@ def test_a_controller_that_lacks_a_switch_is_told_before_it_is_needed() -> None:
 def test_a_leader_that_lacks_a_switch_is_told_to_give_way() -> None:
     both = [{"name": "controller", "leads": True, "reach": 1}, {"name": "controller-2", "leads": False, "reach": 2}]
     assert "the lead passes" in one(sight(controllers=both)).text
+
+
+def test_a_switch_is_not_to_be_forced_out_of_use_while_the_lead_is_about_to_pass() -> None:
+    def told(**other: int) -> str:
+        leader = {"name": "controller", "leads": True, "inStep": True, "reach": 1}
+        both = [leader, {**leader, "name": "controller-2", "leads": False, **other}]
+        ill = observed("h1", shop_app_1={"healthy": False, "faults": ["no answer within 2 s"]})
+        seen = sight(controllers=both, fabric=samples.report(away=("sw2",)), agents={**sight().agents, "h1": ill})
+        return " ".join(f"{alarm.text} {alarm.remedy}" for alarm in alarms_of(seen))
+
+    passing = told(reach=2)
+    assert "--force" not in passing and "may hang" not in passing and "wait for controller-2" in passing
+    assert "--force" in told(reach=1) and "--force" in told(reach=2, inStep=False)
