@@ -29,7 +29,7 @@ from odyssey.planning.volumes import mounts, other_owner
 from rdmp.texts import plural
 from schemas import Fault
 
-_Rank = tuple[bool, bool, tuple[int, ...], bool, bool, int, int, float, str]
+_Rank = tuple[bool, bool, tuple[int, ...], bool, tuple[int, ...], bool, int, int, float, str]
 """The lowest host is chosen; its name comes last."""
 
 
@@ -118,27 +118,23 @@ SPREAD = ("site", "rack")
 
 
 class _Spread:
-    """How many nodes each site, rack and host has of one revision of a network.
-
-    Nodes of other revisions do not count: they are on their way out.
-    """
+    """How many nodes each site, rack and host has of those that should not fail together."""
 
     def __init__(self) -> None:
         self._counts: Counter[tuple[str, ...]] = Counter()
 
     @staticmethod
-    def _places(host: Host, network: str, revision: int) -> list[tuple[str, ...]]:
-        one = network, str(revision)
+    def _places(host: Host) -> list[tuple[str, ...]]:
         site, rack = (host.labels.get(label, "") for label in SPREAD)
         path = site, rack, host.metal, host.name
-        return [(*one, *path[:depth]) for depth in (1, 2, 3, 4)]
+        return [path[:depth] for depth in (1, 2, 3, 4)]
 
-    def take(self, host: Host, network: str, revision: int) -> None:
-        self._counts.update(self._places(host, network, revision))
+    def take(self, host: Host) -> None:
+        self._counts.update(self._places(host))
 
-    def crowd(self, host: Host, network: Network) -> tuple[int, ...]:
+    def crowd(self, host: Host) -> tuple[int, ...]:
         """The nodes that share the host's site, its rack, its hypervisor, and the host itself."""
-        return tuple(self._counts[place] for place in self._places(host, network.key, network.revision))
+        return tuple(self._counts[place] for place in self._places(host))
 
 
 class Allocator:
@@ -151,7 +147,8 @@ class Allocator:
         self._taken = set(snapshot.taken_addresses())
         self._pools: dict[str, AddressPool] = {}
         self._rooms = rooms(snapshot)
-        self._spreads: dict[str, _Spread] = {}
+        self._spreads: dict[tuple[str, int], _Spread] = {}  # by network and revision
+        self._clusters: dict[tuple[str, str], _Spread] = {}  # by platform and image
         self._left: dict[tuple[str, str], dict[str, Volume]] = {}  # what nodes left, by host and node
         for host in snapshot.holdings:
             for name, volume in (snapshot.volumes_of(host) or {}).items():
@@ -167,12 +164,32 @@ class Allocator:
         return [*self._snapshot.nodes_of(network.key), *pending]
 
     def _spread(self, network: Network) -> _Spread:
-        if network.key not in self._spreads:
-            self._spreads[network.key] = _Spread()
-            for node in self._standing(network):
-                if node.host in self._rooms:
-                    self._spreads[network.key].take(self._rooms[node.host].host, node.key, node.revision)
-        return self._spreads[network.key]
+        """The nodes of a network. Those of other revisions do not count: they are on their way out."""
+        if (key := (network.key, network.revision)) not in self._spreads:
+            self._spreads[key] = self._counted(one for one in self._standing(network) if one.revision == key[1])
+        return self._spreads[key]
+
+    def _cluster(self, network: Network) -> _Spread:
+        """The nodes of a platform's networks that have own volumes and the same image: likely copies of each other.
+
+        Those of different images are not kept apart: a platform that needs them all would fail with more hosts.
+        """
+        if not network.own_paths:
+            return _Spread()
+        if (key := (network.platform, network.image)) not in self._clusters:
+            platform = self._snapshot.platforms.get(network.platform) or self._snapshot.coming[network.platform]
+            members = [one for one in platform.networks.values() if one.own_paths and one.image == network.image]
+            if len(members) < 2:
+                return _Spread()
+            self._clusters[key] = self._counted(node for one in members for node in self._standing(one))
+        return self._clusters[key]
+
+    def _counted(self, nodes: Iterable[NodeState]) -> _Spread:
+        spread = _Spread()
+        for node in nodes:
+            if node.host in self._rooms:
+                spread.take(self._rooms[node.host].host)
+        return spread
 
     def place(
         self, network: Network, node: str, image: Image, home: str | None, shared: str | None = None
@@ -188,6 +205,7 @@ class Allocator:
             shared = self._shared[network.platform] = shared or self._for_all(network, node, image)
         reasons: dict[str, str] = {}
         ranks: dict[str, _Rank] = {}
+        spread, cluster = self._spread(network), self._cluster(network)
         for name, room in self._rooms.items():
             reason = self._objection(room, network, node, image, home, shared)
             if reason is not None:
@@ -195,9 +213,9 @@ class Allocator:
                 continue
             lacks, foreign = name not in image.holders, self._separation.foreign(name, network)
             pull = lacks and not image.shared  # a registry may be far, or down
-            crowd = self._spread(network).crowd(room.host, network)
+            crowd, members = spread.crowd(room.host), cluster.crowd(room.host)
             full = room.standby[network.key], room.nodes, room.used()  # one host shall not take all standby nodes along
-            ranks[name] = (pull, foreign, crowd, (name, node) not in self._left, lacks, *full, name)
+            ranks[name] = (pull, foreign, crowd, (name, node) not in self._left, members, lacks, *full, name)
         if network.keep and ranks:
             home = home or shared
             site = self._site(network, ranks, home)
@@ -215,7 +233,8 @@ class Allocator:
             expected = f"a free address for {node}; all are in use or held by open transactions"
             raise PlanRefused(fault(network_path(network.name, "subnet"), str(network.subnet), expected))
         room.take(network.key, network)
-        self._spread(network).take(room.host, network.key, network.revision)
+        spread.take(room.host)
+        cluster.take(room.host)
         others = {name: "has to pull the image first" for name, rank in ranks.items() if rank[0] > best[0]}
         self.left_out = reasons | others
         return room.host.name, address

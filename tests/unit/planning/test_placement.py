@@ -65,6 +65,25 @@ def test_networks_are_spread_over_what_others_left() -> None:
     assert hosts_of(state, "shop/b") == {"h3": 1}
 
 
+def members(count: int, **more: Any) -> Json:
+    """A cluster whose members are each a network of their own."""
+    return {f"etcd{n}": network(n, count=1, volumes={"/data": {}}, **more) for n in range(1, count + 1)}
+
+
+@pytest.mark.parametrize("applies", [(3,), (1, 2, 3)])
+def test_volumes_of_one_image_are_spread_though_one_host_is_emptier(applies: tuple[int, ...]) -> None:
+    busy = {f"app{n}": network(10 + n, count=4, placement={"labels": {"zone": f"z{n}"}}) for n in (1, 2)}
+    state = apply(platform(busy))
+    for count in applies:
+        state = apply(platform(busy | members(count)), state)
+    assert [hosts_of(state, f"shop/etcd{n}") for n in (1, 2, 3)] == [{"h3": 1}, {"h1": 1}, {"h2": 1}]
+
+
+def test_volumes_of_one_image_share_a_host_where_no_other_fits() -> None:
+    state = apply(platform(members(2, placement={"labels": {"zone": "z2"}})))
+    assert [node.host for node in state.nodes.values()] == ["h2", "h2"]
+
+
 def test_labels_choose_hosts() -> None:
     state = apply(one(count=3, placement={"labels": {"zone": "z2"}}))
     assert hosts_of(state, "shop/app") == {"h2": 3}
