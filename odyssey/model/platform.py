@@ -128,8 +128,8 @@ class Network:
     """One tier of a platform, as nodes of its `revision` are made from it.
 
     `depends_on` is by the keys of networks (``shop/db``), and `ordered` are those of them that start before this one.
-    `health`, `on_change`, `metrics` and `control` are documents with every default filled in; `served` is the first TCP
-    port that others may use, which is checked where the document says nothing of health. `volumes` are the node's own:
+    `health`, `on_change`, `metrics` and `control` are documents with every default filled in; `served` are the TCP
+    ports that others may use; the lowest is checked where the document says no health. `volumes` are the node's own:
     their names by path, of a node that is called so; `shares` and `nfs` are the others. `container` is whatever else is
     said of containers, as the schema ``container`` has it. `image_id` is what the image's reference meant when the
     revision was wished for, None where nobody knew. `secret_versions` are those of the revision.
@@ -165,7 +165,7 @@ class Network:
     ordered: frozenset[str] = frozenset()
     exported_to: frozenset[str] = frozenset()
     reaches: Mapping[str, Reach] = field(default_factory=dict)
-    served: L4Port | None = None
+    served: tuple[int, ...] = ()
     own_paths: tuple[str, ...] = ()
     shares: Mapping[str, Share] = field(default_factory=dict)
     nfs: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
@@ -247,7 +247,7 @@ class Network:
         return f"{self.platform}/{self.name}"
 
     @classmethod
-    def parse(cls, platform: str, name: str, document: Mapping[str, Any], served: L4Port | None = None) -> Network:
+    def parse(cls, platform: str, name: str, document: Mapping[str, Any], served: tuple[int, ...] = ()) -> Network:
         """Parse one entry of ``networks`` of a platform document; `served` as the whole platform tells it."""
         scale = document.get("scale", SCALE)
         on_change = document.get("onChange")
@@ -361,16 +361,16 @@ def _task(name: str, document: Mapping[str, Any]) -> Task:
     return Task(name, tuple(document["command"]), float(document.get("timeout", TASK_TIMEOUT)))
 
 
-def _served(document: Mapping[str, Any], used: list[Mapping[str, Any]]) -> L4Port | None:
-    """The first TCP port of a network that others may use: clients behind borders, dependents, or its own nodes."""
+def _served(document: Mapping[str, Any], used: list[Mapping[str, Any]]) -> tuple[int, ...]:
+    """The TCP ports of a network that others may use: clients behind borders, dependents, or its own nodes."""
     openings = [*document.get("exposedTo", {}).values(), document.get("peers", {}), *used]
     ports = (port for opening in openings for port in parse_ports(opening.get("ports", ())))
-    return min((port for port in ports if port.protocol == "tcp"), default=None)
+    return tuple(sorted({port.port for port in ports if port.protocol == "tcp"}))
 
 
-def usual_check(served: L4Port | None) -> Mapping[str, Any]:
+def usual_check(served: tuple[int, ...]) -> Mapping[str, Any]:
     """The health check of a network whose document names none."""
-    return {"type": "process"} if served is None else {"type": "tcp", "port": served.port}
+    return {"type": "tcp", "port": min(served)} if served else {"type": "process"}
 
 
 def _ports_by_name(document: Mapping[str, Any]) -> dict[str, tuple[L4Port, ...]]:

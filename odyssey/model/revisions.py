@@ -40,6 +40,7 @@ class Revision:
     `restart` tells apart what differs in nothing else. `outcome` is good or bad once somebody knows, and `reason` says
     why it is bad. `at` (RFC 3339) and `by` tell who wished for it. `done` are the tasks that have succeeded.
     With `carries` its nodes have the first addresses of their subnets, so that these can become a service address.
+    `served` are the TCP ports that its own document opened, if that has no ``health``; None where nobody noted them.
     """
 
     template: Mapping[str, Any]
@@ -52,6 +53,16 @@ class Revision:
     done: tuple[str, ...] = ()
     secrets: Mapping[str, str] = field(default_factory=dict)
     carries: bool = False
+    served: tuple[int, ...] | None = None
+
+    def serves(self, opened: tuple[int, ...]) -> tuple[int, ...]:
+        """On which of the ports that are open now its nodes are expected to listen.
+
+        If all of its own are closed, on the others: else nodes that nobody reaches would replace those that serve.
+        """
+        if self.served == ():
+            return ()
+        return tuple(port for port in self.served or () if port in opened) or opened
 
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Revision:
@@ -60,6 +71,7 @@ class Revision:
             document["template"], document["imageId"], document["restart"], document["outcome"], document["reason"],
             document.get("at", ""), document.get("by", ""), tuple(document.get("done", ())),
             document.get("secrets", {}), document.get("carries", False),
+            tuple(document["served"]) if "served" in document else None,
         )  # fmt: skip
 
     def document(self) -> dict[str, Any]:
@@ -70,6 +82,7 @@ class Revision:
             **({"done": list(self.done)} if self.done else {}),
             "secrets": dict(self.secrets),
             **({"carries": True} if self.carries else {}),
+            **({"served": list(self.served)} if self.served is not None else {}),
         }  # fmt: skip
 
 

@@ -283,7 +283,8 @@ class Snapshot:
             document = (self.platforms.get(network.platform) or self.coming[network.platform]).document
             declared = document["networks"][network.name]
             kept = {part: value for part, value in declared.items() if part not in TEMPLATE}
-            old = Network.parse(network.platform, network.name, {**kept, **revision.template}, network.served)
+            served = revision.serves(network.served)
+            old = Network.parse(network.platform, network.name, {**kept, **revision.template}, served)
             # How long a start takes depends on the data too, which is the same for every revision.
             health = {**old.health, "deadline": max(old.health["deadline"], network.health["deadline"])}
             network = replace(

@@ -103,11 +103,12 @@ def _both(new: Mapping[str, Any] | None, old: Mapping[str, Any]) -> dict[str, An
 
 
 def store_platform(
-    builder: Builder, platform: Platform, *, later: Platform | None = None, counts: bool = False,
+    builder: Builder, platform: Platform, wanted: Platform, *, later: Platform | None = None, counts: bool = False,
     gaining: Container[str] = (),
 ) -> None:  # fmt: skip
     """Append the transaction that makes `platform` the stored document, if it is not; with `counts` also for counts.
 
+    `wanted` is the document that was applied.
     `later` is what it becomes once the nodes of changed networks are replaced; those `gaining` then get a service.
     """
     now = builder.now
@@ -115,7 +116,7 @@ def store_platform(
     keys = [network_key(platform.name, name) for name in platform.networks]
     order = ADD if before is None or _opens(before, platform) else NARROW
     draft = Draft(f"{'add' if before is None else 'change'} platform {platform.name}", order)
-    revise(builder, draft, platform, gaining)
+    revise(builder, draft, platform, wanted, gaining)
     if now.wanted.get(platform.name) != later:
         draft.change(wanted_document(platform.name), later.document if later is not None else None)
     stray = counts and any(now.networks[key].count != builder.counts[key] for key in keys)

@@ -24,11 +24,12 @@ KEPT = 10
 """Revisions of a network that can be gone back to, besides those that its nodes have."""
 
 
-def revise(builder: Builder, draft: Draft, platform: Platform, gaining: Container[str] = ()) -> None:
+def revise(builder: Builder, draft: Draft, platform: Platform, wanted: Platform, gaining: Container[str] = ()) -> None:
     """Let a transaction store what the nodes of changed networks shall be made from.
 
     Nodes that stand keep what they have: the orchestrator replaces them afterwards. Raises PlanRefused for what was
     tried and found bad, unless it shall be tried again. The networks `gaining` get a service address after that.
+    `wanted` is `platform` without what stays open for old nodes.
     """
     faults: list[Fault] = []
     for network in platform.networks.values():
@@ -36,11 +37,12 @@ def revise(builder: Builder, draft: Draft, platform: Platform, gaining: Containe
         if hosts := overruled(network.image, builder.now):
             text = f"{network.image} means the image that was loaded last, not that of {listed(hosts)}"
             builder.notes.append(f"{network.key}: {text}; odysseyctl image load changes that")
+        served = None if network.checked else wanted.networks.get(network.name, network).served
         if network.key not in builder.now.networks:
             first = Revision(template, meaning(network.image, builder.now), secrets=versions(builder.now, network))
-            draft.change(revision_document(network.key, 1), first.document())
+            draft.change(revision_document(network.key, 1), replace(first, served=served).document())
             continue
-        new = _revision(builder.now, network, template, carries=network.key in gaining)
+        new = replace(_revision(builder.now, network, template, carries=network.key in gaining), served=served)
         if network.key not in builder.revisions:
             builder.notes += _comes_again(builder.now, network, _same(builder.now, network, new))
         try:
@@ -261,8 +263,9 @@ def _same(now: Snapshot, network: Network, new: Revision) -> int | None:
 def _refresh(now: Snapshot, draft: Draft, key: str, number: int, new: Revision) -> None:
     """Let what replaces nobody, such as a health check, count for nodes that are made from now on."""
     stored = now.revision(key, number)
-    if stored is not None and stored.template != new.template:
-        draft.change(revision_document(key, number), replace(stored, template=new.template).document())
+    if stored is not None and (stored.template != new.template or stored.served not in (None, new.served)):
+        fresh = replace(stored, template=new.template, served=new.served)
+        draft.change(revision_document(key, number), fresh.document())
 
 
 def _remember_first(now: Snapshot, draft: Draft, key: str) -> None:

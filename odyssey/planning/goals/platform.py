@@ -87,7 +87,7 @@ class ApplyGoal(Goal):
         first = meanwhile if moves or rolling else wanted
         # What an update has left to close is remembered up to the last step, or nobody would go on after a crash.
         owed = wanted if first != wanted == builder.now.wanted.get(wanted.name) else None
-        store_platform(builder, first, later=owed, gaining=gaining)
+        store_platform(builder, first, wanted, later=owed, gaining=gaining)
         # The order follows the dependencies of both documents: those that go still bind nodes that run.
         tiers = network_tiers(meanwhile)
         grow(builder, [[network for network in tier if network not in leaving] for tier in tiers], target)
@@ -97,7 +97,7 @@ class ApplyGoal(Goal):
         settle(builder, [key for key in keys_of(wanted) if key not in own], closed)
         standing = meanwhile if rolling else wanted
         later = wanted if standing.document != wanted.document else None
-        store_platform(builder, standing, later=later, counts=True)
+        store_platform(builder, standing, wanted, later=later, counts=True)
         keep_standby(builder, [one for one in wanted.networks.values() if one.key not in own])
         builder.notes += [*ceilings(wanted), *doubts(wanted)]
         rollouts = {key: builder.now.rollout(key) for key in keys_of(wanted)}

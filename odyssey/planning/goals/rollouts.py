@@ -75,6 +75,9 @@ class RevisionGoal(NetworkGoal):
             expected = f"a revision that worked; this one failed: {in_short(stored.reason)}"
             raise PlanRefused(fault("$.data[0].System.Network.revision", self.revision, expected))
         if self.revision != rollout.wanted:
+            if stored is not None and stored.served and stored.served[0] not in network.served:
+                text = f"revision {self.revision} of {key} served on port {stored.served[0]}, which is closed now"
+                builder.notes.append(f"{text}: an undo opens no port, an apply of the document from before does")
             after = begun(now, network, self.revision)
             if after.active:  # it served before, and needs no canary
                 after = replace(after, state=RUNNING, judged=True)

@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""On which port the nodes of a network without ``health`` are asked, while its ports change."""
+
+from __future__ import annotations
+
+import pytest
+
+from odyssey.services import handle
+from tests.unit.deciding.cluster import Cluster
+from tests.unit.planning.wishes import call
+from tests.unit.planning.worlds import Json, network, opening, platform, running
+
+UNDO = call("undoRollout", {"platform": "shop", "Network": {"name": "app"}})
+
+
+def serving(version: str, *ports: int) -> Json:
+    """A platform whose one network has these ports open, and names no check."""
+    app = network(1, command=[version]) | ({"exposedTo": {"edge": opening(*ports)}} if ports else {})
+    del app["health"]
+    return platform({"app": app})
+
+
+def changing(old: Json, new: Json) -> Cluster:
+    """A cluster that has just been given another document."""
+    cluster = Cluster(running(old))
+    cluster.world.wish(handle(call("addPlatform", {"document": new})))
+    return cluster
+
+
+def asked(cluster: Cluster, revision: int) -> int | None:
+    """The port on which a new node of a revision is asked."""
+    made = cluster.world.state.made("shop/app", revision)
+    assert made is not None
+    return made.health.get("port")
+
+
+@pytest.mark.parametrize(("old", "new"), [(80, 8080), (8080, 80)])
+def test_in_an_update_to_another_port_each_revision_is_asked_on_its_own(old: int, new: int) -> None:
+    cluster = changing(serving("1", old), serving("2", new))
+    assert (asked(cluster, 1), asked(cluster, 2)) == (old, new)
+
+
+@pytest.mark.parametrize("old", [(), (8080,)])
+def test_an_undo_is_not_asked_on_a_port_that_came_later(old: tuple[int, ...]) -> None:
+    cluster = changing(serving("1", *old), serving("2", 80, *old))
+    cluster.settle()
+    assert not cluster.world.wish(handle(UNDO)).notes
+    assert asked(cluster, 1) == min(old, default=None)
+
+
+def test_an_undo_whose_port_is_closed_has_to_serve_on_one_that_is_open_and_says_so() -> None:
+    cluster = changing(serving("1", 80), serving("2", 8080))
+    cluster.settle()
+    assert "port 80, which is closed" in " ".join(cluster.world.wish(handle(UNDO)).notes)
+    assert asked(cluster, 1) == 8080
+
+
+def test_a_port_that_is_opened_without_an_update_is_asked_from_then_on() -> None:
+    assert asked(changing(serving("1"), serving("1", 80)), 1) == 80
