@@ -114,18 +114,30 @@ def _rename(draft: Draft, name: str, other: Draft) -> None:
         else:
             draft.document["environment"][variable] = word.sub(other.network, value)
             draft.changed("environment", f"{text}: {variable}")
-    for key, holder in (("command", draft.document), ("healthcheck", draft.document.get("health", {}))):
-        said = holder.get("command", [])
-        anew = [
-            word.sub(other.network, part) if host_pattern([name]).search(f"{before} {part}") else part
-            for before, part in zip(["", *said], said, strict=False)
-        ]
+    lines = {key: (draft.document, key) for key in ("entrypoint", "command")}
+    for key, (holder, part) in {**lines, "healthcheck": (draft.document.get("health", {}), "command")}.items():
+        said = holder.get(part, [])
+        anew = list(_with_host(said, host_pattern([name]), word, other.network))
         if anew != said:
-            holder["command"] = anew
+            holder[part] = anew
             draft.changed(key, text)
+        if other is not draft and any(map(word.search, anew)):
+            draft.guessed(key, f"keeps {name}; if it means the service, {text}")
     for where in draft.texts:
-        if where != "its command" and any(mentions(draft, [name], where)):
+        if where.removeprefix("its ") not in lines and any(mentions(draft, [name], where)):
             draft.impossible("volumes", f"{text}; {where} has to say so")
+
+
+def _with_host(arguments: list[str], host: re.Pattern[str], word: re.Pattern[str], new: str) -> Iterator[str]:
+    """Arguments with `new` for each `word` that stands as a `host`; in ``-h db -U db`` the user keeps its name."""
+    hosts, start = [range(*found.span()) for found in host.finditer(" ".join(arguments))], 0
+    for argument in arguments:
+        anew = argument
+        for found in reversed(list(word.finditer(argument))):
+            if any(start + found.start() in one for one in hosts):
+                anew = anew[: found.start()] + new + anew[found.end() :]
+        yield anew
+        start += len(argument) + 1
 
 
 def _no_node(name: str, variable: str, value: str, *, own: bool) -> str | None:

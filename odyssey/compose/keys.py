@@ -63,6 +63,11 @@ def _command(draft: Draft, value: list[str], key: str) -> None:
     draft.taken(key)
 
 
+def _entrypoint(draft: Draft, value: list[str], key: str) -> None:
+    same("entrypoint")(draft, value, key)
+    draft.texts["its entrypoint"] = " ".join(value)
+
+
 def _environment(draft: Draft, value: Mapping[str, str], key: str) -> None:
     if value:
         draft.document["environment"] = dict(value)
@@ -246,7 +251,7 @@ KEYS: Mapping[str, Rule] = {
     "dns_opt": needless("nodes have options of their own"),
     "dns_search": needless("there is no search list; say whole names"),
     "domainname": _NAMED,
-    "entrypoint": same("entrypoint"),
+    "entrypoint": _entrypoint,
     "env_file": needless("its variables stand in the document"),
     "environment": _environment,
     "expose": _told,

@@ -193,7 +193,9 @@ def host_pattern(names: Iterable[str]) -> re.Pattern[str]:
     return re.compile(
         rf"(?P<scheme>\w+)(?:\+\w+)?://(?:[^\s/@'\"]*@)?(?:{one}){end}(?::(?P<url>\d+))?"
         rf"|(?<![\w.-])(?:{one})[:#](?P<port>\d{{2,5}})(?!\d)"
-        rf"|{_HOST}(?:{one}){end}(?::(?P<said>\d{{2,5}}))?"
+        rf"|(?:{_HOST}|(?<!\S)-h ['\"]?)(?:{one}){end}(?::(?P<said>\d{{2,5}}))?"
+        # As in `nc -z db 5432`. The number may be something else, so no port is opened for it.
+        rf"|(?<=\S )(?:{one}) (?:80|443|\d{{4,5}})(?![\w.-])"
     )
 
 

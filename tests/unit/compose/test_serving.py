@@ -263,3 +263,22 @@ def test_a_password_in_a_command_is_told() -> None:
       b: {image: b, command: 'redis-server --requirepass hunter2'}
       c: {image: c, command: 'c --password-file /run/p --no-password x --token $$TOKEN'}""").report.steps
     assert any("in the command of a, b, for all" in step for step in steps)
+
+
+@pytest.mark.parametrize("key", ["command", "entrypoint"])
+@pytest.mark.parametrize("line", ["redis-server --slaveof {} 6379", "sh -c 'nc -z {} 6379; run'", "redis-cli -h {} x"])
+def test_a_host_among_arguments_is_found_and_renamed(key: str, line: str) -> None:
+    text = 'services: {{a: {{image: redis, {}: "{}"}}, b: {{image: redis, container_name: my-b}}}}'
+    found = networks(text.format(key, line.format("my-b")))["a"]
+    assert "b" in found["dependsOn"] and found == networks(text.format(key, line.format("b")))["a"]
+
+
+def test_a_name_that_stays_where_it_may_be_a_host_is_told() -> None:
+    text = """services:
+      a: {image: a, command: wait-for my_db, healthcheck: {test: psql -h my_db -U my_db}, volumes: ['./s:/s']}
+      b: {image: b, command: 'b --workers my_db 10'}
+      my_db: {image: postgres, container_name: pg}"""
+    found, guessed = networks(text, s="monitor m pg 5432 2"), told(text, Kind.GUESSED, s="x")
+    assert found["a"]["health"]["command"][-1] == "psql -h my-db -U my_db" and "dependsOn" not in found["b"]
+    assert "keeps my_db; if it means the service" in guessed
+    assert "the file s has to say so" in told(text, Kind.IMPOSSIBLE, s="monitor m pg 5432 2")
