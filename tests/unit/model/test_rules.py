@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+import schemas
 from odyssey.model import Platform, Snapshot
 from odyssey.model.holdings import Needs
 from odyssey.model.inventory import Inventory
@@ -438,3 +439,10 @@ def test_a_platform_names_only_the_registries_that_the_inventory_allows() -> Non
     good = ["r.org:5000/a", "index.docker.io/a", "shop/app:1", "sha256:" + "a" * 64]
     bad = ["127.0.0.1:8500/a", "localhost/a", "r.org/a", "r.org:22/a", "docker.io.example.org/a", "Intranet/a"]
     assert [one for one in good + bad if faults(platform({"a": network(1, image=one)}), state)] == bad
+
+
+def test_the_inventory_can_allow_a_registry_with_an_underscore() -> None:
+    document = {**inventory(), "allow": {"registries": ["my_org.x"]}}
+    assert not schemas.validate("inventory", document)
+    state = replace(snapshot(), inventory=Inventory.parse(document))
+    assert not faults(platform({"a": network(1, image="my_org.x/a:1")}), state)
