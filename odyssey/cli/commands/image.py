@@ -38,6 +38,8 @@ LOAD_SECONDS = 3600.0
 """How long a host may take for one part of a file; for the last one it unpacks all of it."""
 PART = 1 << 20
 """Bytes of a file that one message carries."""
+_TOLD_PARTS = 32
+"""After so many parts of a pipe, whose size nobody knows, the progress is told."""
 _SHORT = 12
 """Digits of an id that people see."""
 
@@ -77,13 +79,15 @@ class _Upload:
         self._sent = 0
 
     def send(self, part: bytes, **more: Any) -> Mapping[str, Any]:
-        """Send the next part, and tell of each tenth."""
+        """Send the next part, and tell now and then how far it is."""
         params = {**self._params, "data": base64.b64encode(part).decode(), **more}
         answer = self._session.call("image.load", params, timeout=LOAD_SECONDS)
         self._params |= {"host": answer["host"], "part": params["part"] + 1}
         before, self._sent = self._sent, self._sent + len(part)
         if self._whole and 10 * self._sent // self._whole > 10 * before // self._whole:
             self._app.out.note(f"{answer['host']} has {size(self._sent)} of {size(self._whole)}")
+        elif self._whole is None and self._params["part"] % _TOLD_PARTS == 0:
+            self._app.out.note(f"{answer['host']} has {size(self._sent)}")
         return answer
 
 

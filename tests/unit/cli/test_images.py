@@ -161,3 +161,10 @@ def test_the_list_tells_which_of_two_images_a_tag_means(
     daemon.answers["image.list"] = asyncio.run(Images(view, questions, Mock(), Mock()).list(Mock()))
     (marked,) = (line for line in ctl("image", "ls").stdout.splitlines() if "means" in line)
     assert marked.startswith(f"a:1 (means {meant[7:19]})  {other[7:19]}")
+
+
+def test_a_load_from_a_pipe_tells_how_far_it_is(ctl: Ctl, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(image, "PART", 256)
+    monkeypatch.setattr(image, "_rest", lambda _: None)
+    daemon.answers["image.load"] = Loading()
+    assert ctl("image", "load", "-", input=saved()).stderr.splitlines() == ["h2 has 8 KiB"]
