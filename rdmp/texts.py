@@ -9,6 +9,9 @@ MAX_TEXT = 4096  # characters; the schema's limit of every reason
 _NAMED = 10  # of many, so many are named
 _CUT = "... (cut)"
 
+OUT_OF_ORDER = "it is out of order"
+"""Begins an agent's reason against a node where the host is at fault, whatever the node is made from."""
+
 
 def clip(text: str) -> str:
     """Return ``text``, cut if it is too long for a message: the peer would refuse the message for it, each time."""

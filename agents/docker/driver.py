@@ -54,6 +54,7 @@ from agents.policer import police
 from agents.secrets import Secrets
 from agents.spec import NodeSpec, Phase
 from rdmp.checkup import room
+from rdmp.texts import OUT_OF_ORDER
 
 _LIVE_RESTORE = (
     "the Docker engine of this host ends its containers when it is restarted, but nodes must outlive that;"
@@ -148,13 +149,14 @@ class DockerDriver(HostDriver):
         if not self._live_restore:
             self._live_restore = bool((await self._engine.info()).get("LiveRestoreEnabled"))
         if not self._live_restore:
-            return (_LIVE_RESTORE,)
-        reasons = [reason for spec in specs for reason in await self._network.reasons(spec.attachment, nics)]
-        reasons += [reason for spec in specs for reason in await asyncio.to_thread(self._secrets.reasons, spec)]
+            return (f"{OUT_OF_ORDER}: {_LIVE_RESTORE}",)
+        faults = [reason for spec in specs for reason in await self._network.reasons(spec.attachment, nics)]
+        own = [f"{OUT_OF_ORDER}: {'; '.join(dict.fromkeys(faults))}"] if faults else []
+        reasons = [reason for spec in specs for reason in await asyncio.to_thread(self._secrets.reasons, spec)]
         wanted = dict.fromkeys((spec.image, spec.image_id) for spec in specs)
         found = await together(*(self._image_reason(image, image_id) for image, image_id in wanted))
         reasons += await self._volumes.reasons(specs)  # the images are here now, and tell which volumes they declare
-        return tuple(dict.fromkeys([*(reason for reason in found if reason), *reasons]))
+        return tuple(dict.fromkeys([*own, *(reason for reason in found if reason), *reasons]))
 
     async def _image_reason(self, reference: str, image_id: str | None) -> str | None:
         if image_id is not None and await self._engine.image(image_id) is not None:

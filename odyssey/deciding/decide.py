@@ -10,7 +10,7 @@ from itertools import islice
 from typing import Any
 
 from odyssey.deciding.mover import COMING, Member, Move, Terms, move
-from odyssey.deciding.needs import HELD, awaited, due_tasks, ends_on_trial, held_back, stuck
+from odyssey.deciding.needs import HELD, awaited, due_tasks, ends_on_trial, held_back, out_of_order, stuck
 from odyssey.deciding.outlook import Outlook, Tries
 from odyssey.deciding.places import switch_goals
 from odyssey.deciding.rollouts import turn
@@ -150,7 +150,7 @@ def _waits(outlook: Outlook, network: Network, step: Move) -> str | None:
     """Why a network is not as wanted yet and nothing is done about it now; None if it is, or something is done."""
     key = network.key
     bound = stuck(outlook, network) if step.start or step.waits or outlook.state.rollout(key).moving else None
-    if bound is not None and step.start and network.stateful:
+    if bound is not None and network.stateful and (step.start or out_of_order(outlook, key)):
         return bound
     for revision in step.start:
         tried, refused = outlook.tried(key, revision), outlook.refused.get(f"{key}/{revision}")
@@ -324,7 +324,8 @@ def _goals(outlook: Outlook, network: Network, step: Move) -> Iterator[Decision]
         coming = _successors(outlook, network, [nodes[name] for name in step.withdraw])
         if reason == "as wanted":
             reason, coming = f"{key} wants {plural(state.networks[key].count, 'node')}", {}
-        yield Decision(WithdrawGoal(*names, step.withdraw, reason), reason, f"change {key}", coming)
+        if not (coming and (refused := out_of_order(outlook, key)) and outlook.now - refused.at < LOOK_AGAIN):
+            yield Decision(WithdrawGoal(*names, step.withdraw, reason), reason, f"change {key}", coming)
     for name in step.retire:
         reason = verdict(outlook, nodes[name]).reason
         reason = reason if reason != "as wanted" else "nobody needs it"

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from odyssey.deciding.outlook import NodeSeen, Outlook
+from odyssey.deciding.outlook import NodeSeen, Outlook, Tries
 from odyssey.model.hosts import DRAINING
 from odyssey.model.platform import Network, Task
 from odyssey.model.revisions import CANARY, RUNNING, UNDOING
 from odyssey.model.state import ADMITTED, NodeState
 from odyssey.planning.operations import listed
-from rdmp.texts import plural
+from rdmp.texts import OUT_OF_ORDER, plural
 
 DEATHS = 5
 """A node whose program ended so often lately (`agents.table.DEATH_SECONDS`) does not serve."""
@@ -119,6 +119,12 @@ def due_tasks(outlook: Outlook, network: Network) -> tuple[Task, ...]:
     return outlook.state.undone_tasks(network.key, rollout.to) if rollout.state in (RUNNING, CANARY) else ()
 
 
+def out_of_order(outlook: Outlook, key: str) -> Tries | None:
+    """The refusal of a host that has to be mended before the network gets its next node; None if there is none."""
+    refused = outlook.refused.get(f"{key}/{outlook.state.rollout(key).wanted}")
+    return refused if refused is not None and OUT_OF_ORDER in refused.reason else None
+
+
 def stuck(outlook: Outlook, network: Network) -> str | None:
     """Why some node cannot be replaced, which says nothing of the revision that it shall have; None if all can be."""
     state, nodes = outlook.state, outlook.state.nodes_of(network.key)
@@ -139,6 +145,8 @@ def stuck(outlook: Outlook, network: Network) -> str | None:
                 return f"{node.name} waits for its host, where the data is: {state.cut[node.host]}"
             if state.use(node.host).use == DRAINING:
                 return f"{node.name} waits for its host, where the data is: it is {state.use(node.host).text}"
+    if (refused := out_of_order(outlook, network.key)) is not None:
+        return refused.reason
     wanted = state.rollout(network.key).wanted
     asked = (node for node in nodes if node.name not in outlook.unkept or node.revision == wanted)
     silent = next((node for node in asked if outlook.sees(node).healthy is None and node.phase == ADMITTED), None)

@@ -17,7 +17,7 @@ from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.journal_alarms import dead_containers, is_unkept, journals
 from odyssey.model.naming import full_key, is_controller, network_document
-from odyssey.model.revisions import BY_HAND, FAILED, PAUSED, in_short
+from odyssey.model.revisions import BY_HAND, DONE, FAILED, PAUSED, in_short
 from odyssey.model.sight import (
     FIRST_WORK,
     IN_WORK,
@@ -37,7 +37,7 @@ from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from odyssey.model.transaction_alarms import given_up, transactions
 from rdmp.checkup import FULL_DISK, FULL_INODES, LOW_DISK, LOW_INODES
 from rdmp.roles import reserved_role
-from rdmp.texts import named, plural
+from rdmp.texts import OUT_OF_ORDER, named, plural
 from rdmp.tls import Certificate, Identity
 
 RESTART_SECONDS = 120.0
@@ -321,6 +321,9 @@ def _restarted(sight: Sight, nodes: Iterable[Json]) -> Iterator[Alarm]:
             yield Alarm(severity, f"node/{name}", text, f"odysseyctl logs {name}{often}", _seconds(last["when"]))
 
 
+_MEND_HOST = "mend that host (odysseyctl doctor there); then it goes on by itself"
+
+
 def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     """A network with fewer nodes than it should have, unless that is being changed."""
     platform, network = key.split("/")
@@ -338,6 +341,8 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
         way = "inventory apply FILE that names it" if "not in the inventory" in why else "host ls; host uncordon"
         remedy = "put the volume back" if VOLUME_GONE in why else f"bring that host back (odysseyctl {way})"
         remedy += "; if the data is given up: odysseyctl platform apply FILE --new-volume"
+    elif OUT_OF_ORDER in why:
+        remedy = _MEND_HOST
     elif why.startswith(IN_WORK):
         remedy = "wait for it; docs/operations.md tells what to do about a command that does not end"
     elif why.startswith(NO_ROOM) and "the node's volume is on" in why:
@@ -379,7 +384,7 @@ def _blind(sight: Sight, key: str) -> Iterator[Alarm]:
 def _rollouts(sight: Sight, prefix: str = "rollout/") -> Iterator[Alarm]:
     """Networks whose nodes are not what was wished for, until somebody decides."""
     for document, rollout in sorted(sight.documents.items()):
-        if not document.startswith(prefix) or rollout["state"] not in (PAUSED, FAILED):
+        if not document.startswith(prefix):
             continue
         key, why = document.removeprefix("rollout/"), shortened(in_short(rollout["reason"]))
         if rollout["state"] == PAUSED:
@@ -387,10 +392,12 @@ def _rollouts(sight: Sight, prefix: str = "rollout/") -> Iterator[Alarm]:
             remedy = f"odysseyctl rollout resume {key}, or odysseyctl rollout undo {key}"
             by_hand = rollout["reason"] == BY_HAND
             yield Alarm(Severity.MINOR if by_hand else Severity.MAJOR, f"rollout/{key}", text, remedy)
-        else:
+        elif rollout["state"] == FAILED:
             text = f"revision {rollout['to']} of {key} was undone{because(why)}"
             remedy = "apply a document that works: odysseyctl platform apply FILE"
             yield Alarm(Severity.MINOR, f"rollout/{key}", text, remedy)
+        elif rollout["state"] != DONE and OUT_OF_ORDER in (waits := sight.waits.get(key, "")):
+            yield Alarm(Severity.MAJOR, f"rollout/{key}", f"the rollout of {key} waits{because(waits)}", _MEND_HOST)
 
 
 def _left_open(sight: Sight, platform: str | None = None) -> Iterator[Alarm]:

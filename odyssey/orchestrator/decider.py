@@ -37,6 +37,7 @@ from odyssey.state.store import StoreError
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
+from rdmp.texts import OUT_OF_ORDER
 
 _log = logging.getLogger(__name__)
 SUBJECT = "odysseyd"
@@ -307,6 +308,7 @@ class Decider:
                 self._failed(decision, answer["error"], away)
             else:
                 self._removed(ill, decision.reason)
+                self._mended(decision)
         except RpcError as error:
             if error.code == "refused" and isinstance(goal := decision.goal, StartGoal | TaskGoal):
                 told = (f"{one.found}: {one.expected.partition('; ')[2] or one.expected}" for one in error.faults)
@@ -345,7 +347,20 @@ class Decider:
         """Remember that a revision cannot take the place of what serves, which therefore goes on."""
         if isinstance(goal := decision.goal, WithdrawGoal):
             key = network_key(goal.platform, goal.network)
-            self._count(f"{key}/{self._view.state().rollout(key).wanted}", reason)
+            revision = f"{key}/{self._view.state().rollout(key).wanted}"
+            if reason.partition(": ")[2].startswith(OUT_OF_ORDER):
+                self._refused[revision] = Tries(1, time.time(), reason)
+            else:
+                self._count(revision, reason)
+
+    def _mended(self, decision: Decision) -> None:
+        """Forget that a host was out of order, once a node has started or made way for its successor."""
+        goal = decision.goal
+        if isinstance(goal, StartGoal) or (isinstance(goal, WithdrawGoal) and decision.successors):
+            key = network_key(goal.platform, goal.network)
+            revision = f"{key}/{self._view.state().rollout(key).wanted}"
+            if OUT_OF_ORDER in self._refused.get(revision, Tries()).reason:
+                del self._refused[revision]
 
     def _missing(self, decision: Decision) -> str | None:
         """A network that is away now, and without which a node cannot start."""

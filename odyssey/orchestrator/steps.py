@@ -24,6 +24,7 @@ from rdmp.participant_core import INTERRUPTED
 from rdmp.records import TxProgress, TxRecord
 from rdmp.roles import reserved_role
 from rdmp.rpc import RpcError
+from rdmp.texts import OUT_OF_ORDER
 
 Progress = Callable[[Mapping[str, Any]], None]
 _Packets = Mapping[int, int] | None
@@ -246,7 +247,7 @@ def _tried(news: TxProgress) -> list[str]:
     name, reason = news.participant, news.reason or ""
     if news.kind != "vote" or name is None or reason == "yes" or INTERRUPTED in reason:
         return []
-    return [] if reserved_role(name) in PARTICIPANTS else [name]
+    return [] if reserved_role(name) in PARTICIPANTS or reason.startswith(f"host {name}: {OUT_OF_ORDER}") else [name]
 
 
 def _tell(news: TxProgress, told: Mapping[str, Any], progress: Progress) -> None:

@@ -206,7 +206,7 @@ async def test_all_reasons_come_at_once(agent: Agent) -> None:
     with pytest.raises(Refused) as caught:
         await agent.participant.prepare(agent.transaction("t1", operation([spec])))
     assert "image nowhere.invalid/none:1 is not on this host" in caught.value.reason
-    assert "this host has no NIC eth7; it has: eth0, eth1, lo" in caught.value.reason
+    assert ": it is out of order: this host has no NIC eth7; it has: eth0, eth1, lo" in caught.value.reason
     assert "secret db-password" in caught.value.reason and "is missing" in caught.value.reason
 
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
-from odyssey.deciding import joining
+from odyssey.deciding import decide, joining
+from odyssey.orchestrator.steps import _tried
 from odyssey.planning.goals import WithdrawGoal
 from tests.integration import engine_world
 from tests.integration.engine_world import STATEFUL, Json, World
@@ -160,3 +162,35 @@ async def test_failures_are_not_forgiven_during_the_next_try(world: World, monke
     world.runner.may_go_on.set()
     await world.decider.idle()
     assert await failures() == 0
+
+
+async def test_an_update_waits_for_a_host_that_is_out_of_order(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    reasons = ["it is out of order: this host has no NIC eth1"]
+
+    async def answer(*_: Any) -> Json:
+        return {"nodes": {"shop-db-1": {"healthy": True, "seconds": 99}}, "reasons": reasons}
+
+    def document(version: str) -> Json:
+        return platform({"db": network(1, count=1, stateful=STATEFUL, environment={"V": version}, update={"soak": 0})})
+
+    monkeypatch.setattr(world.participants, "ask", answer)
+    monkeypatch.setattr(decide, "LOOK_AGAIN", 0.0)
+    await world.apply(document("1"))
+    watching = asyncio.create_task(world.apply(document("2"), "rolling"))
+    await until(lambda: world.view.state().rollout("shop/db").active and not world.engine.locks.taken(), "the rollout")
+    for _ in range(3):
+        await world.decide()
+    assert world.view.state().rollout("shop/db").state == "running" and "no NIC eth1" in world.decider.waits["shop/db"]
+    assert "shop/db" in decide.decide(await world.decider.look()).held
+    reasons.clear()
+    async with asyncio.timeout(PATIENCE):
+        while not watching.done():
+            await world.decide()
+            await asyncio.sleep(0.005)
+    assert world.view.state().nodes["shop-db-1"].revision == 2 and not (await world.decider.look()).refused
+
+
+def test_a_host_that_is_out_of_order_has_not_tried_a_revision() -> None:
+    words = "host h1: it is out of order: this host has no NIC eth1"
+    assert not _tried(Mock(kind="vote", participant="h1", reason=words))
+    assert _tried(Mock(kind="vote", participant="h1", reason=f"node shop-db-1 on host h1: it printed: {words}"))

@@ -436,3 +436,9 @@ def test_a_second_controller_that_was_removed_and_revoked_is_not_missed() -> Non
 
 def test_a_controller_that_died_with_the_last_leader_is_missed() -> None:
     assert one(sight(roster=frozenset({"controller", "controller-2"}))).subject == "controller/controller-2"
+
+
+def test_an_update_that_waits_for_a_host_that_is_out_of_order_is_told() -> None:
+    moving = {**documents(), "rollout/shop/db": {"state": "running", "reason": ""}}
+    found = one(sight(documents=moving, waits={"shop/db": "host h1: it is out of order: this host has no NIC eth1"}))
+    assert found.text.endswith("no NIC eth1") and found.remedy.startswith("mend that host")
