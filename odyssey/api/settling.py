@@ -41,6 +41,10 @@ FORGOTTEN = (
     "revocations, ended sessions, a rotation of the CA, cordons and holds since the backup may be forgotten: "
     "look at odysseyctl ca revoked, session ls, ca status and host ls, and repeat them"
 )
+LED_LAST = (
+    "a controller that is left out may have led last: then platforms that were removed and ports that were closed "
+    "since the backup can come back, so look at both after settling (docs/backup.md)"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +111,8 @@ class Settling:
                 found = await self._compare(asked.params)
             if found.unheard:
                 who = "; ".join(f"{name}: {why}" for name, why in found.unheard.items())
-                raise RpcError("refused", f"nothing was done: {who}; bring each back, or name it with --without")
+                risk = f"; {LED_LAST}" if any(map(is_controller, found.unheard)) else ""
+                raise RpcError("refused", f"nothing was done: {who}; bring each back, or name it with --without{risk}")
             answer = self._told(found)
             await self._restoration.end(list(self._steps(found, asked)))
             return answer

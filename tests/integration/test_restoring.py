@@ -275,7 +275,8 @@ async def test_settling_asks_for_each_controller_since_any_may_have_led_last(clu
     await cluster.leave("controller-2")
     await cluster.connected()
     await cluster.ask("store.doubt")
-    assert "controller-2: it is not connected" in await cluster.refusal("store.settle")
+    refusal = await cluster.refusal("store.settle")
+    assert "controller-2: it is not connected" in refusal and "can come back" in refusal
     await cluster.ask("store.settle", without=["controller-2"])
     await cluster.ask("ca.revoke", subject="controller/controller-2", force=True)
     assert not (await cluster.ask("store.compare"))["unheard"]
