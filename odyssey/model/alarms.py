@@ -23,6 +23,7 @@ from odyssey.model.sight import (
     IN_WORK,
     NO_QUOTA,
     NO_ROOM,
+    STARTING,
     UNHEALTHY,
     VOLUME_GONE,
     Json,
@@ -331,11 +332,14 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     # A call starts the networks of a platform in turn.
     nodes = f"node/{platform}-" if why.startswith(IN_WORK) else f"node/{platform}-{network}-"
     changing = any(one == network_document(key) or one.startswith(nodes) for one in sight.held)
-    if changing and " failed before: " not in why:
-        return
     wanted = sight.documents[network_document(key)]["count"]
     scale: Json = _defined(sight, key).get("scale", {})
     phases = [node["phase"] for node in sight.nodes_of(key)]
+    # It is no outage while a network wakes, or while an update replaces its only node.
+    settled = sight.documents.get(f"rollout/{key}", {}).get("state", DONE) in (DONE, FAILED, PAUSED)
+    outage = why == STARTING and ADMITTED not in phases and scale.get("min", 1) and settled
+    if changing and " failed before: " not in why and not outage:
+        return
     remedy = f"odysseyd starts them by itself; odysseyctl rollout status {key} shows how far it is"
     if "where the data is" in why or "--new-volume" in why:
         way = "inventory apply FILE that names it" if "not in the inventory" in why else "host ls; host uncordon"

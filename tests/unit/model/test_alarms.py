@@ -11,7 +11,7 @@ import pytest
 from controller.intent.fabric import SwitchPort
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.alarms import alarms_of, alarms_of_platform
-from odyssey.model.sight import PROVING, Sight, Silence
+from odyssey.model.sight import PROVING, STARTING, Sight, Silence
 from odyssey.model.transaction_alarms import WAIT_SECONDS
 from rdmp.moment import rfc3339
 from rdmp.tls import DAY, Certificate, Identity
@@ -442,3 +442,11 @@ def test_an_update_that_waits_for_a_host_that_is_out_of_order_is_told() -> None:
     moving = {**documents(), "rollout/shop/db": {"state": "running", "reason": ""}}
     found = one(sight(documents=moving, waits={"shop/db": "host h1: it is out of order: this host has no NIC eth1"}))
     assert found.text.endswith("no NIC eth1") and found.remedy.startswith("mend that host")
+
+
+def test_a_network_that_has_lost_all_nodes_is_an_alarm_also_while_the_next_one_starts() -> None:
+    none = {key: value for key, value in documents().items() if key != "node/shop-db-1"}
+    waits, held = {"shop/db": STARTING}, frozenset({"node/shop-db-1"})
+    assert one(sight(documents=none, waits=waits, held=held)).severity is Severity.CRITICAL
+    updated = {**none, "rollout/shop/db": {"state": "running", "reason": ""}}
+    assert alarms_of(sight(documents=updated, waits=waits, held=held)) == ()
