@@ -387,11 +387,12 @@ def _may_start(outlook: Outlook, key: str, revision: int) -> bool:
 
 def _cause(outlook: Outlook, network: Network) -> str:
     """Why nodes come, for people: what speaks against those that stand."""
-    for node in outlook.state.nodes_of(network.key, ADMITTED):
+    count, admitted = outlook.state.networks[network.key].count, len(outlook.state.admitted(network.key))
+    returns = network.stateful and admitted < count  # to its own place, which is no other node's
+    for node in () if returns else outlook.state.nodes_of(network.key, ADMITTED):
         found = verdict(outlook, node)
         if found.kind is not Kind.KEEP:
             return f"in place of {node.name}: {found.reason}"
-    count, admitted = outlook.state.networks[network.key].count, len(outlook.state.admitted(network.key))
     if admitted >= count:
         ready = len(outlook.state.standby(network.key))
         return f"{network.key} has {ready} of {plural(network.scale.standby, 'standby node')}"

@@ -161,6 +161,7 @@ def test_data_is_never_left_for_an_older_volume(cluster: Cluster) -> None:
     assert before == after
     assert "shop-db-1" not in before and cluster.revisions("db") == {2}
     assert cluster.world.state.networks["shop/db"].returning == {}
+    assert not [line for line in cluster.story if "in place of shop-db" in line]
 
 
 def test_a_database_that_is_being_started_anew_gets_no_empty_twin(cluster: Cluster) -> None:
