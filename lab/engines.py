@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 from collections.abc import Iterator
@@ -103,11 +104,9 @@ class Dockerd:
         processes.stop(targets, number=signal.SIGKILL)
         self._containerd_pidfile.unlink(missing_ok=True)
         for group in self._groups():
-            for folder in sorted((path for path in group.rglob("*") if path.is_dir()), reverse=True):
+            for folder, _, _ in os.walk(group, topdown=False):
                 with suppress(OSError):
-                    folder.rmdir()
-            with suppress(OSError):
-                group.rmdir()
+                    Path(folder).rmdir()
 
     def _weigh(self) -> None:
         """Make the host's control group and give it its weight, where the machine shares processor time by groups."""
@@ -129,9 +128,9 @@ class Dockerd:
 
     def _contained(self) -> Iterator[int]:
         for group in self._groups():
-            for file in group.rglob("cgroup.procs"):
+            for folder, _, _ in os.walk(group):  # rglob fails for a group that goes meanwhile
                 with suppress(OSError):
-                    yield from (int(pid) for pid in file.read_text().split())
+                    yield from (int(pid) for pid in Path(folder, "cgroup.procs").read_text().split())
 
     def _groups(self) -> list[Path]:
         """The host's control group in every hierarchy (one with cgroup v2, one for each controller with v1)."""
