@@ -47,7 +47,7 @@ from odyssey.orchestrator.certificates import Certificates
 from odyssey.orchestrator.couriers import Couriers
 from odyssey.orchestrator.decider import Decider
 from odyssey.orchestrator.engine import Engine
-from odyssey.orchestrator.halt import Halt
+from odyssey.orchestrator.halt import RESTORED, Halt
 from odyssey.orchestrator.homes import Homes
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.latecomers import Latecomers
@@ -257,7 +257,7 @@ class Leader:
         store, view, hub, limits = self.store, self.view, self.hub, self.config.limits
         restoration = self.restoration = Restoration(store, view, self.decisions, hub, self._recover)
         self.latecomers = Latecomers(store, view, hub, self.engine, limits.settle_interval)
-        self.halt.add("restored", restoration.why)
+        self.halt.add(RESTORED, restoration.why)
         self.parts.append(Settling(store, hub, restoration, limits.start_grace))
         self.works += [restoration.run, self.latecomers.run]
         self.queries.sections.append(lambda: {"restored": restoration.mark})

@@ -229,6 +229,8 @@ class Api(RpcHandler):
         with self._accounted(peer, "node-streams", method, params):
             if method == "run":
                 self._halt.check()
+            elif params["node"].count("-") > 2 and not permits(peer, Permission(method), self._roles):
+                self._halt.check_settled()  # the a-b-c-1 of a/b-c in a backup may be that of a-b/c by now
             return await self._inside.stream(peer, method, params, stream)
 
     def _concerned(self, rpc: Rpc, params: Params) -> tuple[str, str]:

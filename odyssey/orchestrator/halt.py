@@ -10,6 +10,7 @@ from rdmp.moment import rfc3339
 from rdmp.rpc import RpcError
 
 STORE_AWAY = "store_away"
+RESTORED = "restored"
 _NOTHING = "nothing was done"
 Reason = Callable[[], str | None]
 """Tells from memory why nothing may be changed now, and what to do about it; None if it has no objection."""
@@ -38,6 +39,10 @@ class Halt:
     def check_store(self) -> None:
         """Raise RpcError unless the store takes writes."""
         _refuse(STORE_AWAY, self._away(), _NOTHING)
+
+    def check_settled(self) -> None:
+        """Raise RpcError while the state may be older than the cluster."""
+        _refuse(RESTORED, self._reasons[RESTORED](), _NOTHING)
 
     def _away(self) -> str | None:
         if (outage := self._store.standing.outage) is None:

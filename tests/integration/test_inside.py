@@ -104,6 +104,14 @@ async def test_who_may_use_one_network_uses_no_other(app: Client) -> None:
         assert (await refusal(app, method, **params)).code == "forbidden", (method, params)
 
 
+async def test_a_restored_store_is_not_believed_whose_an_ambiguous_name_is(shop: Orchestra, app: Client) -> None:
+    await shop.ask("store.doubt")
+    assert (await refusal(app, "logs", node="shop-app-x-1")).code == "restored"
+    assert (await refusal(app, "logs", node="shop-db-1")).code == "forbidden"
+    async with shop.operator() as client:
+        assert (await refusal(client, "logs", node="shop-app-x-1")).code == "not_found"
+
+
 async def test_a_name_that_nobody_has_is_told_with_one_that_is_like_it(shop: Orchestra) -> None:
     async with shop.operator() as client:
         error = await refusal(client, "exec", node="shop-ap-1", command=["sh"])
