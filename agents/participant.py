@@ -276,16 +276,21 @@ class AgentParticipant(Participant):
     async def _admit(self, operation: Operation, tx: Transaction) -> Effect:
         for volume in operation.adopt:
             await self._driver.adopt(volume)
+        here = await self._driver.volumes() if operation.adopt else {}
+        whose = {name: facts.network.partition("/")[0] for name, facts in here.items() if facts.network}
         specs = {spec.node: spec for spec in operation.start}
         done = await asyncio.gather(
             *(self._admit_node(name, specs.get(name), operation, tx) for name in sorted(operation.admit))
         )
-        return _effect([*done, _Done(self._note_use(operation.adopt, tx.seq))])
+        return _effect([*done, _Done(self._note_use({one: whose.get(one) for one in operation.adopt}, tx.seq))])
 
-    def _note_use(self, volumes: Sequence[str], seq: int) -> dict[str, Json | None]:
-        """By this a restored store tells a volume from its old copy on another host."""
+    def _note_use(self, volumes: Mapping[str, str | None], seq: int) -> dict[str, Json | None]:
+        """By this a restored store tells a volume from its old copy, and by its platform from a namesake."""
         self._used |= dict.fromkeys(volumes, datetime.now(UTC).isoformat(timespec="seconds"))
-        return {VOLUME_PREFIX + volume: {"used": self._used[volume], "seq": seq} for volume in volumes}
+        return {
+            VOLUME_PREFIX + volume: {"used": self._used[volume], "seq": seq, "platform": platform}
+            for volume, platform in volumes.items()
+        }
 
     async def _admit_node(self, name: str, spec: NodeSpec | None, operation: Operation, tx: Transaction) -> _Done:
         async with self._table.locked(name):
@@ -367,8 +372,9 @@ class AgentParticipant(Participant):
             stopped = await self._driver.stop(name, node.spec.stop_grace if node is not None else None)
             self._table.forget(name)
         kept = [*stopped.volumes, *(one.name for one in (node.spec.volumes if node is not None else ()) if one.shared)]
+        whose = dict.fromkeys(kept, node.spec.platform if node is not None else None)
         # Its start counts: a host that was lost or put back stops a node long after the next one has run elsewhere.
-        used = self._note_use(kept, seq if node is None or node.seq is None else node.seq)
+        used = self._note_use(whose, seq if node is None or node.seq is None else node.seq)
         told = [silent] if silent is not None else []
         if stopped.killed is not None:
             told.append(

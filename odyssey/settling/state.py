@@ -322,17 +322,21 @@ class _Settling:
 
     def homes(self, seq: int | None) -> None:
         """A node's data is where it runs, else where it began last: a volume may have moved, and its copy stayed."""
-        used = [
-            (one["used"], one.get("seq", 0), name.rpartition("-")[0], host)
-            for host, agent in self._agents.items() for name, one in below(agent.documents, "volume/").items()
-        ]  # fmt: skip
-        # The clocks of hosts differ, so they decide only where an agent of the release before has noted no seq.
-        by_clock = {node for _, at, node, _ in used if not at}
-        used.sort(key=lambda one: (0 if one[2] in by_clock else one[1], one))
-        last = {node: host for _, _, node, host in used}
-        ran = {(node, host) for _, _, node, host in used}
-        since = {node for _, at, node, _ in used if seq is not None and at > seq}  # the old copy may be gone by now
+        noted: dict[str, list[tuple[str, Json]]] = {}
+        for host, agent in self._agents.items():
+            for name, note in below(agent.documents, "volume/").items():
+                noted.setdefault(name.rpartition("-")[0], []).append((host, note))
         for key, old in self.state.homes().items():
+            used = [
+                (one["used"], one.get("seq", 0), node, host) for node in old for host, one in noted.get(node, ())
+                if one.get("platform") in (None, key.partition("/")[0])  # nodes of a/b-c and a-b/c have the same names
+            ]  # fmt: skip
+            # The clocks of hosts differ, so they decide only where an agent of the release before has noted no seq.
+            by_clock = {node for _, at, node, _ in used if not at}
+            in_order = sorted((0 if node in by_clock else at, time, at, node, host) for time, at, node, host in used)
+            last = {node: host for _, _, _, node, host in in_order}
+            ran = {(node, host) for _, _, node, host in used}
+            since = {node for _, at, node, _ in used if seq is not None and at > seq}  # the old copy may be gone by now
             homes = {node: last[node] if node in since or (node, host) in ran else host for node, host in old.items()}
             if (network := self.state.network(key)) is not None and network.own_paths:
                 homes |= {node.name: node.host for node in self.state.nodes_of(key)}

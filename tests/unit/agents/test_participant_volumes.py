@@ -18,7 +18,7 @@ async def test_an_abort_spares_volumes_in_which_a_committed_node_ran() -> None:
     await stage.add("t1")
     await stage.commit(stage.tx("t2", operation(stop={"nodes": ["shop-app-3"]})), "stop")
     document_ = stage.state["volume/shop-app-3-data"]
-    assert document_ is not None and document_["used"]
+    assert document_ is not None and document_["used"] and document_["platform"] == "shop"
     again = Stage(stage.driver, {key: value for key, value in stage.state.items() if value is not None})
     await again.participant.restore(again.state, ())  # type: ignore[arg-type]  # none is deleted
     await again.participant.abort(again.tx("t3", operation([document()])))
@@ -27,10 +27,10 @@ async def test_an_abort_spares_volumes_in_which_a_committed_node_ran() -> None:
 
 async def test_the_journal_tells_of_a_volume_that_moved_here_without_a_node() -> None:
     stage = Stage(FakeDriver())
-    stage.driver.standing_volumes["a"] = VolumeFacts("shop-db-1", unfinished=True)
+    stage.driver.standing_volumes["a"] = VolumeFacts("shop-db-1", "shop/db", unfinished=True)
     await stage.commit(stage.tx("t1", operation(admit={"nodes": [], "volumes": ["a"]})), "admit")
     noted = stage.state["volume/a"]
-    assert noted is not None and noted["used"] and noted["seq"] == stage.seq
+    assert noted is not None and noted["used"] and noted["seq"] == stage.seq and noted["platform"] == "shop"
 
 
 async def test_only_a_command_erases_volumes_and_none_that_is_in_use() -> None:

@@ -212,6 +212,19 @@ def test_transactions_tell_where_data_was_last_and_clocks_only_where_they_cannot
     assert settled(old, members(world) | used)[0].homes()["shop/db"] == {"shop-db-1": second}
 
 
+@pytest.mark.parametrize(("whose", "moved"), [("a", True), ("a-b", False)])
+def test_the_volume_of_a_namesake_is_no_newer_copy(whose: str, moved: bool) -> None:
+    world = running()
+    world.wish(wishes.apply_platform(platform({"b-c": network(1, volumes={"/b": {}})}, "a")))
+    old, first = world.state, world.state.nodes["a-b-c-1"].host
+    world.wish(wishes.remove_platform("a"))
+    second, heard = min({"h1", "h2"} - {first}), members(world)
+    for seq, (host, name) in enumerate(((first, "a"), (second, whose)), 10):
+        note = {"used": "2026", "seq": seq, "platform": name}
+        heard[host] = Member({**heard[host].documents, "volume/a-b-c-1-data": note})
+    assert settled(old, heard)[0].homes()["a/b-c"] == {"a-b-c-1": second if moved else first}
+
+
 def test_the_newest_secret_of_most_hosts_counts() -> None:
     world = running()
     heard = members(world)
