@@ -22,9 +22,9 @@ from odyssey.api.roles import (
     Permission,
     Visitor,
     authorise,
+    authorise_node,
     from_the_page,
     permits,
-    require_unconfined,
 )
 from odyssey.api.scaling_events import PREFIX, ScalingEvents, check_topic
 from odyssey.audit.recorder import STRANGER, Recorder
@@ -189,8 +189,9 @@ class Api(RpcHandler):
                 yield
             except RpcError as error:
                 asks = method == "logs" or (method in self._methods and is_question(self._methods[method][0]))
-                if error.code == "forbidden" or not asks:
-                    self._recorder.refused(peer.subject, peer.address, service, error, on)
+                true = error.__cause__ if isinstance(error.__cause__, Forbidden) else error  # the caller is told less
+                if true.code == "forbidden" or not asks:
+                    self._recorder.refused(peer.subject, peer.address, service, true, on)
                 raise
 
     def refused(self, peer: Identity | None, address: str, code: str, text: str) -> None:
@@ -212,9 +213,9 @@ class Api(RpcHandler):
         return params
 
     def _admit(self, peer: Caller, rpc: Rpc, params: Params) -> None:
-        if rpc.scope == "node" and not self._node(params["node"]):
-            require_unconfined(peer, rpc.name, params["node"], self._roles)
-        if rpc.scope != "itself":
+        if rpc.scope == "node":
+            authorise_node(peer, Permission(rpc.name, *self._concerned(rpc, params)), params["node"], self._roles)
+        elif rpc.scope != "itself":
             authorise(peer, Permission(rpc.name, *self._concerned(rpc, params)), self._roles)
         if isinstance(peer, Visitor) and not from_the_page(rpc.name):
             raise RpcError("forbidden", f"{rpc.name} cannot be called from the page; use odysseyctl")

@@ -13,7 +13,7 @@ from typing import Any
 from odyssey.api.accounting import carry_out
 from odyssey.api.events import farewell
 from odyssey.api.method import Rpc
-from odyssey.api.roles import AccessRole, Permission, authorise, permits, require_unconfined
+from odyssey.api.roles import AccessRole, Permission, authorise, authorise_node, permits
 from odyssey.api.runs import Runs, told
 from odyssey.audit.recorder import Recorder
 from odyssey.orchestrator.shares import Holder, require_share
@@ -70,10 +70,10 @@ class Inside:
         node = params["node"]
         place = await self._place(node, gone=method == "logs", before=params.get("gone", False))
         if place is None:
-            require_unconfined(peer, method, node, self._roles)
+            authorise_node(peer, Permission(method), node, self._roles)
             meant = similar(node, [str(one["node"]) for one in self._view.values("node/")])
             raise RpcError("not_found", f"there is no node {node} (odysseyctl node ls){meant}")
-        authorise(peer, Permission(method, place.platform, place.network), self._roles)
+        authorise_node(peer, Permission(method, place.platform, place.network), node, self._roles)
         with self._share(peer, method, place.platform, place.host):
             return await recording(lambda: self._enter(by, method, params, place, near))
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from odyssey.api.alarms import Alarms
 from odyssey.api.method import Answer, Asked, Params, answers
-from odyssey.api.roles import AccessRole, Permission, authorise
+from odyssey.api.roles import AccessRole, Forbidden, Permission, permits
 from odyssey.model.inventory import Host
 from odyssey.model.naming import wanted_document
 from odyssey.model.places import RACK, SITE, PlaceUse, hosts_in, kind_of, known_places, strictest, switches_in
@@ -90,11 +90,14 @@ class Queries:
     async def call(self, asked: Asked) -> Answer:
         """How a service call stands, with its answer once it has one. People may ask for their own without a role."""
         found, peer = await self._calls.find(asked.params["id"]), asked.peer
-        if peer.role not in ("operator", "user") or (found is not None and found.subject != peer.subject):
-            authorise(peer, Permission("call.show"), self._roles)
-        if found is None:
-            text = f"there is no call {asked.params['id']}; if it is new, nothing was begun, and it can be repeated"
-            raise RpcError("not_found", text)
+        permission = Permission("call.show")
+        refusal = None if permits(peer, permission, self._roles) else Forbidden(peer, permission)
+        if refusal and peer.role not in ("operator", "user"):
+            raise refusal
+        if found is None or (refusal and found.subject != peer.subject):
+            which = asked.params["id"] + (" of yours" if refusal else "")
+            text = f"there is no call {which}; if it is new, nothing was begun, and it can be repeated"
+            raise RpcError("not_found", text) from (refusal if found else None)
         return {
             "id": found.id, "nodes": [], "index": self._view.index, **(found.answer or {}), "state": found.state,
             "service": found.request["SYSServiceID"], "transactions": self._view.summaries(found.transactions),

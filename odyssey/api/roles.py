@@ -6,7 +6,7 @@ from __future__ import annotations
 import fnmatch
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
 from rdmp.roles import ROLES
@@ -172,17 +172,25 @@ def permits(subject: Subject, permission: Permission, roles: Iterable[AccessRole
     return any(role.held_by(subject) and any(one.covers(permission) for one in role.allow) for role in roles)
 
 
-def require_unconfined(subject: Subject, service: str, node: str, roles: Sequence[AccessRole]) -> None:
-    """Before it is told that there is no such node, and which there are: that needs the service on everything.
+def allowances(subject: Subject, service: str, roles: Iterable[AccessRole]) -> list[Allowance]:
+    """Those by which `subject` has a service anywhere."""
+    return [one for role in roles if role.held_by(subject) for one in role.allow if one.has(service)]
 
+
+def authorise_node(subject: Subject, permission: Permission, node: str, roles: Sequence[AccessRole]) -> None:
+    """As `authorise`; who may not see the node is refused as if there were none, with the true refusal as the cause.
+
+    Where there is none the permission names no platform: to be told which there are needs the service on everything.
     Nodes come and go with each update, so a person who has it somewhere is told of the node, not of a missing role.
     """
-    if permits(subject, Permission(service), roles):
+    if permits(subject, permission, roles):
         return
-    held = (one for role in roles if role.held_by(subject) for one in role.allow)
-    if subject.role == "user" and any(one.has(service) for one in held):
-        raise RpcError("not_found", f"there is no node {node} (odysseyctl node ls)")
-    raise Forbidden(subject, Permission(service))
+    true = Forbidden(subject, permission) if permission.platform else None
+    if true and any(permits(subject, replace(permission, service=one), roles) for one in ("node.list", "node.show")):
+        raise true
+    if subject.role == "user" and allowances(subject, permission.service, roles):
+        raise RpcError("not_found", f"there is no node {node} (odysseyctl node ls)") from true
+    raise Forbidden(subject, Permission(permission.service)) from true
 
 
 def _barred(subject: Subject, permission: Permission) -> str:

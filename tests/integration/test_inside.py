@@ -102,6 +102,7 @@ async def test_who_may_use_one_network_uses_no_other(app: Client) -> None:
         ("run", {"platform": "bank", "network": "app", "command": ["sh"]}),
     ):
         assert (await refusal(app, method, **params)).code == "forbidden", (method, params)
+    assert len({(await refusal(app, "logs", node=node)).message for node in ("shop-db-1", "shop-db-9")}) == 1
 
 
 async def test_a_restored_store_is_not_believed_whose_an_ambiguous_name_is(shop: Orchestra, app: Client) -> None:

@@ -78,8 +78,10 @@ async def test_who_has_one_platform_need_not_name_it(site: Site, slapd: Slapd) -
         code, out = await site.ctl(*words.split())
         assert code == 0 and "shop" in out and "blog" not in out, out
     assert "--platform; yours: shop" in (await site.ctl("status"))[1]
-    for words in ("node show blog-web-2", "exec blog-web-2 -- id"):
-        assert (await site.ctl(*words.split()))[1] == "odysseyctl: there is no node blog-web-2 (odysseyctl node ls)\n"
+    for words, node in (("node show {}", "blog-web-2"), ("node show {}", "blog-web-1"), ("exec {} id", "blog-web-1")):
+        _, out = await site.ctl(*words.format(node).split())
+        assert out == f"odysseyctl: there is no node {node} (odysseyctl node ls)\n"
+    assert "on blog/web" in (await site.records(1, subject="user/bob", service="node.show"))[0]["text"]
 
 
 async def test_a_sign_in_replaces_the_one_before_and_mends_a_damaged_folder(site: Site) -> None:

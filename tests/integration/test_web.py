@@ -347,7 +347,7 @@ async def test_nobody_can_swell_the_view_of_all(site: Site) -> None:
 
 async def test_people_are_told_of_their_own_calls_and_ending_all_sessions_voids_links(site: Site) -> None:
     bob, code = await site.sign_in("bob"), await site.code("bob")
-    assert [(await site.rpc(bob, "call.show", {"id": one}))[0] for one in ("shop", "never")] == [403, 404]
+    assert [(await site.rpc(bob, "call.show", {"id": one}))[0] for one in ("shop", "never")] == [404, 404]
     await site.orchestra.ask("session.end", session="operator/bob")
     assert (await site.http("POST", "/session", {"code": code}))[0] == 403
 
