@@ -103,7 +103,7 @@ def show(app: App, name: str, document: bool) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @call_options
 def rm(app: App, /, name: str, yes: bool, **options: Any) -> None:
-    """Remove a platform with all its networks and nodes. Volumes of stateful nodes stay on their hosts."""
+    """Remove a platform with all its networks and nodes. Its volumes and secrets stay on their hosts."""
     chosen = CallOptions(**options)
     if not yes and not chosen.dry_run and sys.stdin.isatty() and sys.stderr.isatty():
         nodes = app.ask("node.list", {"platform": name})["nodes"]

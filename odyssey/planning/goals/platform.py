@@ -24,7 +24,7 @@ from odyssey.planning.goals.goal import Goal
 from odyssey.planning.goals.hosts import fence
 from odyssey.planning.images import image_of, known_images, loaded_image
 from odyssey.planning.nodes import grow, keep_standby, keys_of, network_tiers, retire, settle, shrink
-from odyssey.planning.operations import RETIRE, Draft
+from odyssey.planning.operations import RETIRE, Draft, listed
 from odyssey.planning.reshape import between, losing, store_platform
 from odyssey.planning.revise import gains_service, replaced, to_replace
 from odyssey.planning.sharing import require_near
@@ -200,6 +200,8 @@ class RemovePlatformGoal(Goal):
             draft.change(wanted_document(self.platform), None)
         draft.event("platform.removed", platform=self.platform)
         builder.add(draft)
+        if kept := sorted(name for name in builder.now.secrets if name.startswith(f"{self.platform}/")):
+            builder.notes.append(f"secrets stay for the next platform of this name, until `secret rm`: {listed(kept)}")
         return {ALL_PLATFORMS, platform_document(self.platform), *map(network_document, keys), *related}
 
     def undone(self, before: Snapshot) -> Goal:
