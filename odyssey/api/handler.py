@@ -21,6 +21,7 @@ from odyssey.api.roles import (
     Forbidden,
     Permission,
     Visitor,
+    allowances,
     authorise,
     authorise_node,
     from_the_page,
@@ -54,6 +55,8 @@ class ServiceCalls:
         """Carry out one service call. Its answer names only platforms on which the caller may do the same."""
         peer, params = asked.peer, asked.params
         permission = _permission(params["SYSServiceID"], params["data"][0]["System"])
+        if permission == Permission("removeVolume"):
+            _require_platform(peer, permission.service, self._roles)
         self.authorise(peer, permission)
 
         def may_hear_of(platform: str) -> bool:
@@ -105,6 +108,14 @@ def _permission(service: str, system: Mapping[str, Any]) -> Permission:
     network = "" if service in OF_THE_PLATFORM else system.get("Network", {}).get("name", "")
     # The document's own schema comes later: what is no name there is the name of no platform.
     return Permission(service, platform if isinstance(platform, str) else "", network)
+
+
+def _require_platform(peer: Caller, service: str, roles: tuple[AccessRole, ...]) -> None:
+    """Raise Forbidden for a request without a platform that would be allowed with one."""
+    places = {name for one in allowances(peer, service, roles) for name in one.platforms}
+    own = sorted(name for name in places if permits(peer, Permission(service, name), roles))
+    if own and not permits(peer, Permission(service), roles):
+        raise Forbidden(peer, Permission(service), f"name a platform, as by --platform; yours: {', '.join(own)}")
 
 
 def allowed(peer: Caller, permission: Permission, roles: tuple[AccessRole, ...]) -> bool:
@@ -210,6 +221,8 @@ class Api(RpcHandler):
             return {**params, "platform": own[0]}
         if own:
             raise Forbidden(peer, Permission(rpc.name), f"name a platform, as by --platform; yours: {', '.join(own)}")
+        if rpc.name in ("volume.list", "secret.list"):  # these outlive their platform
+            _require_platform(peer, rpc.name, self._roles)
         return params
 
     def _admit(self, peer: Caller, rpc: Rpc, params: Params) -> None:

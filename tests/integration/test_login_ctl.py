@@ -70,10 +70,12 @@ async def test_who_has_one_platform_need_not_name_it(site: Site, slapd: Slapd) -
     await site.configure(ldap=slapd.table())
     await site.join()
     await site.serve("setInventory", "i", {"document": INVENTORY})
+    await site.ctl("login", "bob", *site.first_time, typed=f"{password('bob')}\n")
+    assert "--platform; yours: shop" in (await site.ctl("volume", "ls"))[1]
     await site.serve("addPlatform", "p", {"document": PLATFORM})
     web = {"image": "x:1", "health": {"type": "tcp", "port": 1}, "subnet": "10.7.0.0/24"}
     await site.serve("addPlatform", "b", {"document": {"platform": "blog", "networks": {"web": web}}})
-    await site.ctl("login", "bob", *site.first_time, typed=f"{password('bob')}\n")
+    assert "--platform; yours: shop" in (await site.ctl("volume", "rm", "h1/shop-db-2-data"))[1]
     for words in ("platform ls", "network ls", "node ls", "quota ls", "rollout status", "role explain me cp shop-db-1"):
         code, out = await site.ctl(*words.split())
         assert code == 0 and "shop" in out and "blog" not in out, out
