@@ -129,6 +129,8 @@ class GroupCommit:
     def _main(self, started: Callable[[BaseException | None], object]) -> None:
         try:
             connection = self._connect()
+            log = Path(f"{self._path.resolve()}-wal")
+            inode = _inode(log)
         except (sqlite3.Error, OSError) as error:
             started(error)
             return
@@ -141,6 +143,9 @@ class GroupCommit:
         batch: list[_Job] = []
         try:
             while batch := self._next_batch():
+                if _inode(log) != inode:  # SQLite would go on writing to a file that no next start finds
+                    connection.execute("PRAGMA wal_checkpoint(FULL)")
+                    raise FileNotFoundError(f"{log.name} was removed while in use")
                 self._commit(connection, batch)
                 self._checkpoint(connection)
         except BaseException as error:  # whoever waits must hear of it: nobody else would ever answer him
@@ -218,6 +223,13 @@ class GroupCommit:
                 connection.execute("PRAGMA wal_checkpoint(PASSIVE)")
             except sqlite3.Error as error:  # nothing is lost: the log grows until it succeeds
                 _log.warning("%s: its write-ahead log cannot be moved into it: %s", self._path, error)
+
+
+def _inode(path: Path) -> int | None:
+    try:
+        return path.stat().st_ino
+    except FileNotFoundError:
+        return None
 
 
 def _answer(jobs: Iterable[_Job]) -> None:

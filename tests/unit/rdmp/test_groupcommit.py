@@ -165,3 +165,14 @@ async def test_a_log_that_a_reader_made_grow_shrinks_again(tmp_path: Path, monke
     left = (tmp_path / "db-wal").stat().st_size
     await file.close()
     assert left < grown / 4
+
+
+async def test_nothing_that_was_answered_is_lost_with_a_log_that_somebody_removes(tmp_path: Path) -> None:
+    file, _ = await opened(tmp_path / "db")
+    await file.run(insert(1))
+    (tmp_path / "db-wal").unlink()
+    with pytest.raises(sqlite3.Error, match=r"db-wal was removed.*start again"):
+        await file.run(insert(2))
+    shutil.copy(tmp_path / "db", tmp_path / "after-a-crash")
+    await file.close()
+    assert values(tmp_path / "after-a-crash") == [1]
