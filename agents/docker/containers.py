@@ -272,6 +272,9 @@ def workload_config(
 _OPTIONS = {"user": "User", "entrypoint": "Entrypoint", "workingDirectory": "WorkingDir", "stopSignal": "StopSignal"}
 """What the API calls fields of the schema `container` that it takes as they are."""
 
+_ULIMITS = {"core": {"soft": 0, "hard": -1}}
+"""As a service of systemd has it. Docker's unit hands on no limit, so each crash would write its memory to the disk."""
+
 _MIB = 1024 * 1024
 _PID_MAX = 1 << 22  # PID_MAX_LIMIT of Linux (proc(5)): a control group takes no higher limit
 
@@ -279,7 +282,7 @@ _PID_MAX = 1 << 22  # PID_MAX_LIMIT of Linux (proc(5)): a control group takes no
 def _host_options(said: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of the schema `container` that are options of the host in the API."""
     limits = {name: (one, one) if isinstance(one, int) else (one["soft"], one["hard"])
-              for name, one in said.get("ulimits", {}).items()}  # fmt: skip
+              for name, one in {**_ULIMITS, **said.get("ulimits", {})}.items()}  # fmt: skip
     options: dict[str, Any] = {
         "ReadonlyRootfs": said.get("readOnly", False),
         "Ulimits": [{"Name": name, "Soft": soft, "Hard": hard} for name, (soft, hard) in limits.items()],

@@ -309,3 +309,9 @@ async def test_the_ports_of_a_node_are_reserved_unless_its_network_says_others()
         node = spec(health={"type": "tcp", "port": 50051}, metrics={"port": 40000}, container={"sysctls": said})
         await nodes._create_sandbox(node, "t1")
         sandboxes.create.assert_called_with(node.node, "t1", {key: reserved})
+
+
+def test_a_node_dumps_no_core_unless_its_network_says_so() -> None:
+    assert workload()["HostConfig"]["Ulimits"] == [{"Name": "core", "Soft": 0, "Hard": -1}]
+    wanted = workload(container={"ulimits": {"core": 4096}})
+    assert wanted["HostConfig"]["Ulimits"] == [{"Name": "core", "Soft": 4096, "Hard": 4096}]
