@@ -24,6 +24,7 @@ from names.zones import (
     keys_in,
     lacks_servers,
     mends,
+    presigned,
     zone_problems,
 )
 from rdmp.texts import named, plural
@@ -138,6 +139,8 @@ class Keeper:
             self._tell("names.mended", name, changes.keys() - self._refused.keys() - self._changed, "set right")
             foreign = {key for key, one in found.items() if not (one.ours or key in wanted or is_frame(key, name))}
             if name in told:
+                if Key(name, "RRSIG") not in found and await self.server.is_presigned(zone):
+                    wrong.append(presigned(view, name))
                 wrong += hiding(view, name, wanted, foreign)
                 wrong += await self._rectify(name, zone, foreign)
             self._tell("names.foreign", name, foreign - self._foreign.get(name, set()), "of others, left as they are")

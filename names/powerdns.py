@@ -59,6 +59,14 @@ class PowerDns:
         """All record sets of a zone."""
         return await self._call("GET", f"/{zone.id}", None, lambda told: dict(self._sets(told)))
 
+    async def is_presigned(self, zone: Zone) -> bool:
+        """Whether it leaves the signing to others. It calls such a zone signed, also if nobody does that."""
+
+        def parse(settings: Any) -> bool:
+            return any(one["kind"] == "PRESIGNED" and "1" in one["metadata"] for one in settings)
+
+        return await self._call("GET", f"/{zone.id}/metadata", None, parse)
+
     async def write(self, zone: Zone, changes: Changes) -> None:
         """Replace and delete record sets: all or none, for those who ask too."""
         rrsets = [{"name": key.name, "type": key.type, **self._rrset(one)} for key, one in changes.items()]
@@ -106,7 +114,7 @@ class PowerDns:
             connection.close()
         if answer.status == 401:
             raise PowerDnsError(f"{who} does not take the key in {self._key_file}", SETUP)
-        if method == "GET" and path:  # one record that it cannot parse fails the whole zone (pdns 6070)
+        if method == "GET" and path.count("/") == 1:  # one record that it cannot parse fails the whole zone (pdns 6070)
             look = f"{check_zone(self.view, path[1:])} names malformed records; if there is none, {look}"
         if answer.status == 422:
             refusal = Unacceptable(f"{who} refuses: {_reason(content)}", look)

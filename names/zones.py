@@ -113,6 +113,14 @@ def check_zone(view: str, zone: str) -> str:
     return f"pdnsutil --config-name=odyssey-{view} check-zone {zone.rstrip('.')}"
 
 
+def presigned(view: str, zone: str) -> Problem:
+    """Of a zone whose signatures PowerDNS expects among its records, where there are none."""
+    return Problem(
+        f"{zone} in the view {view} is marked as presigned and has no signatures: whoever validates gets no answer",
+        f"on the name server: pdnsutil --config-name=odyssey-{view} unset-presigned {zone.rstrip('.')}",
+    )
+
+
 def zone_problems(view: str, wanted: Collection[str], zones: Mapping[str, Zone], account: str) -> Iterator[Problem]:
     """Zones that are missing, somebody else's, or not signed."""
     for name in wanted:

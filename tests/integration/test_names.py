@@ -129,6 +129,13 @@ async def test_a_delegation_that_hides_our_names_is_told(servers: Servers, keepi
     await until(lambda: not problems(keeping))
 
 
+async def test_a_zone_that_has_keys_and_is_served_unsigned_is_told(servers: Servers, keeping: Keeping) -> None:
+    servers.pdnsutil("set-presigned", ZONE)
+    await until(lambda: f"unset-presigned {ZONE}" in problems(keeping))
+    servers.pdnsutil("unset-presigned", ZONE)
+    await until(lambda: not problems(keeping))
+
+
 async def test_the_remedy_for_a_malformed_record_finds_it(servers: Servers, keeping: Keeping) -> None:
     servers.pdnsutil("add-record", ZONE, "dkim", "TXT", '"v=DKIM1"')
     with closing(sqlite3.connect(next(servers.places.root.rglob("inside.sqlite3")), PATIENCE)) as database, database:
