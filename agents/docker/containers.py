@@ -272,8 +272,8 @@ def workload_config(
 _OPTIONS = {"user": "User", "entrypoint": "Entrypoint", "workingDirectory": "WorkingDir", "stopSignal": "StopSignal"}
 """What the API calls fields of the schema `container` that it takes as they are."""
 
-_ULIMITS = {"core": {"soft": 0, "hard": -1}}
-"""As a service of systemd has it. Docker's unit hands on no limit, so each crash would write its memory to the disk."""
+_ULIMITS = {"core": 0}
+"""Docker's unit hands on no limit, so each crash would write its memory to the disk."""
 
 _MIB = 1024 * 1024
 _PID_MAX = 1 << 22  # PID_MAX_LIMIT of Linux (proc(5)): a control group takes no higher limit

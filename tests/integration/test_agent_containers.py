@@ -29,7 +29,7 @@ FIELDS: list[tuple[str, Any, list[str]]] = [
     ("readOnly", True, ["--read-only"]),
     ("shmMiB", 128, ["--shm-size=128m"]),
     ("init", False, ["--init=false"]),
-    ("ulimits", {"nofile": 1024}, ["--ulimit=core=0:-1", "--ulimit=nofile=1024"]),
+    ("ulimits", {"nofile": 1024}, ["--ulimit=core=0", "--ulimit=nofile=1024"]),
     ("ulimits", {"core": {"soft": 4096, "hard": -1}}, ["--ulimit=core=4096:-1"]),
     ("devices", ["/dev/null"], ["--device=/dev/null"]),
     ("sysctls", {"kernel.shmmax": "1000000"}, ["--sysctl=kernel.shmmax=1000000"]),

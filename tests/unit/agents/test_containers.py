@@ -312,6 +312,6 @@ async def test_the_ports_of_a_node_are_reserved_unless_its_network_says_others()
 
 
 def test_a_node_dumps_no_core_unless_its_network_says_so() -> None:
-    assert workload()["HostConfig"]["Ulimits"] == [{"Name": "core", "Soft": 0, "Hard": -1}]
+    assert workload()["HostConfig"]["Ulimits"] == [{"Name": "core", "Soft": 0, "Hard": 0}]
     wanted = workload(container={"ulimits": {"core": 4096}})
     assert wanted["HostConfig"]["Ulimits"] == [{"Name": "core", "Soft": 4096, "Hard": 4096}]
