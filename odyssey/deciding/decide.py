@@ -44,6 +44,8 @@ from rdmp.texts import plural
 
 STEADY_SECONDS = 1.0
 """How long a host has to be connected until anything is begun on it: one whose connection flaps would only fail it."""
+WARNING_SECONDS = 120.0
+"""By how much a drain may begin later for a node that could not be told of it: its disk may be full for good."""
 
 PAUSES = (0.0, 10.0, 20.0, 40.0)
 """Seconds to wait after one, two ... failures in a row until another node of the same revision is started."""
@@ -421,8 +423,10 @@ def _drained(outlook: Outlook, network: Network) -> Iterator[Decision]:
         if node.lingers or node.host not in steady:
             continue
         left = outlook.left.get(node.name)
-        # While its agent was away, it could not be told to send its clients elsewhere.
-        late = now - max(outlook.since.get(node.name, 0.0), state.since[node.host]) >= network.drain_timeout
+        # Until it is told, which takes its agent and a network that nobody holds, it sends no client elsewhere.
+        reached = max(outlook.since.get(node.name, 0.0), state.since[node.host])
+        warned = min(outlook.unwarned.get(node.name, 0.0), reached + WARNING_SECONDS)
+        late = now - max(reached, warned) >= network.drain_timeout
         if node.name in outlook.condemned or node.host in state.cut or late or left == 0:
             kept = f"after {network.drain_timeout:g} s, with {outlook.keeps(node.name)}"
             reason = kept if late and left else "nobody uses it"

@@ -83,6 +83,8 @@ class Outlook:
     """The switches that are gone with their rack or site, and those that are back."""
     unkept: frozenset[str] = frozenset()
     """Nodes that their agent does not know, as after the loss of its journal: nobody will tell how they are."""
+    unwarned: Mapping[str, float] = field(default_factory=dict)
+    """By node that drains, when its agent last said that the node does not know of that."""
 
     @cached_property
     def sites(self) -> Mapping[str, str | None]:

@@ -204,7 +204,17 @@ class Decider:
             begun=begun, answers=await self._callers.answers(state),
             held={key: self._held.get(key, self._began) for key in state.networks}, switching=self._hosts.switching,
             busy=frozenset(filter(answers.get, answers)) | self._hosts.awaited(), revived=revived, unkept=unkept,
+            unwarned=self._unwarned(state, seen, now),
         )  # fmt: skip
+
+    def _unwarned(self, state: Snapshot, seen: Mapping[str, NodeSeen], now: float) -> dict[str, float]:
+        """When each node that drains was last seen not to know it."""
+        before = self._outlook.unwarned if self._outlook is not None else {}
+        return {
+            name: now if seen.get(name, NodeSeen()).draining is False else before.get(name, 0.0)
+            for name, node in state.nodes.items()
+            if node.phase == DRAINING
+        }
 
     def _revived(
         self, state: Snapshot, answers: Mapping[str, Iterable[str]], index: int, unfinished: Container[str]

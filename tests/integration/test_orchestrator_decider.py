@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
@@ -42,6 +42,19 @@ async def test_draining_nodes_of_an_absent_host_cost_nothing_and_are_settled_whe
     await world.decide()
     assert not [node for node in world.view.values("node/") if node["phase"] == "draining"]
     assert await world.kept() == kept
+
+
+async def test_it_is_remembered_until_when_a_node_did_not_know_of_its_drain(world: World) -> None:
+    await world.apply(platform({"app": network(1, count=2)}))
+    await world.engine.pursue(WithdrawGoal("shop", "app", ("shop-app-2",), "why"), "why", "test")
+    assert world.engine.locks.take({"network/shop/app"}, "somebody")
+    looks = []
+    for knows in (False, False, True):
+        told = {world.hosts()["shop-app-2"]: {"shop-app-2": {"draining": knows}}}
+        with patch.object(world.decider._hosts, "health", AsyncMock(return_value=told)):
+            await world.decide()
+        looks.append(await world.decider.outlook())
+    assert looks[2].unwarned == {"shop-app-2": looks[1].now}
 
 
 async def test_what_fails_is_not_tried_again_at_once(world: World) -> None:

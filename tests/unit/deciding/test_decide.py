@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from odyssey.deciding.canary import Answers
-from odyssey.deciding.decide import STEADY_SECONDS, Decisions, decide
+from odyssey.deciding.decide import STEADY_SECONDS, WARNING_SECONDS, Decisions, decide
 from odyssey.deciding.needs import HELD
 from odyssey.deciding.outlook import NodeSeen
 from odyssey.model.holdings import Holdings
@@ -60,6 +60,10 @@ def test_a_node_that_was_withdrawn_is_retired_once_its_host_stays(cluster: Clust
     assert decide(busy).goals == (), "somebody still uses it"
     late = decide(replace(busy, now=THEN + 90)).goals
     assert [one.reason for one in late] == ["after 30 s, with 2 open connections"]
+    told_late = replace(busy, unwarned={"shop-app-3": THEN + 80})
+    assert [len(decide(replace(told_late, now=THEN + at)).goals) for at in (90, 110)] == [0, 1]
+    end = THEN + 80 + WARNING_SECONDS
+    assert decide(replace(busy, now=end, unwarned={"shop-app-3": end})).goals, "one that cannot be told goes too"
     held = replace(fresh, now=THEN + 60, state=replace(fresh.state, reserved=frozenset({"network/shop/app"})))
     assert decide(held).goals == (), "somebody else works on it"
 
