@@ -20,6 +20,7 @@ _MAIL = (25, 465, 587)
 """Ports of mail servers (RFC 5321, RFC 8314)."""
 _PLACE = r"(?:[a-z0-9-]+\.)+[a-z]{2,}|\d{1,3}(?:\.\d{1,3}){3}"
 _OUTSIDE = re.compile(rf"(?:(\w+)://(?:[^\s/@]*@)?|(?<![\w.@/-]))({_PLACE})(?::(\d{{2,5}}))?(?![\w.-])")
+_NO_LOGIN = "(?<!-U )(?i:(?<!user=)(?<!username=)(?<!id=)(?<!password=)(?<!pwd=)(?<!dbname=)(?<!database=))"
 _PLACED = re.compile(r"HOST|SERVER|ADDR|UR[LI]$|ENDPOINT|NODES?$|SEEDS?$", re.IGNORECASE)
 """Variables that say where something is, and not what."""
 _TOOL = re.compile(r"(.*/)?((ba|da|a)?sh|sleep|tail|crond?|.*\.sh)")
@@ -103,8 +104,8 @@ def renamed(draft: Draft, others: Iterable[Draft]) -> None:
 
 
 def _rename(draft: Draft, name: str, other: Draft) -> None:
-    # Not the scheme, user, password or path of a URL, which often are called so too.
-    word = re.compile(rf"(?<![\w.-])(?<!\w/){re.escape(name)}(?![\w-]|\.\w|://|[^/\s]*@)")
+    # Not the scheme, user, password or path of a URL or a connection string, which often are called so too.
+    word = re.compile(rf"{_NO_LOGIN}(?<![\w.-])(?<!\w/){re.escape(name)}(?![\w-]|\.\w|://|[^/\s]*@)")
     text = f"{name} is called {other.network} here"
     for variable, value in draft.document.get("environment", {}).items():
         if not any(mentions(draft, [name], variable)):
@@ -114,23 +115,26 @@ def _rename(draft: Draft, name: str, other: Draft) -> None:
         else:
             draft.document["environment"][variable] = word.sub(other.network, value)
             draft.changed("environment", f"{text}: {variable}")
+    host = host_pattern([name])
     lines = {key: (draft.document, key) for key in ("entrypoint", "command")}
     for key, (holder, part) in {**lines, "healthcheck": (draft.document.get("health", {}), "command")}.items():
         said = holder.get(part, [])
-        anew = list(_with_host(said, host_pattern([name]), word, other.network))
+        starts = other is draft and key in lines  # then NAME PORT is its program
+        hosts = [range(*one.span()) for one in host.finditer(" ".join(said)) if not (starts and one["bare"])]
+        anew = list(_with_host(said, hosts, word, other.network))
         if anew != said:
             holder[part] = anew
             draft.changed(key, text)
-        if other is not draft and any(map(word.search, anew)):
+        if any(map(word.search, anew)) and (other is not draft or host.search(" ".join(anew))):
             draft.guessed(key, f"keeps {name}; if it means the service, {text}")
     for where in draft.texts:
         if where.removeprefix("its ") not in lines and any(mentions(draft, [name], where)):
             draft.impossible("volumes", f"{text}; {where} has to say so")
 
 
-def _with_host(arguments: list[str], host: re.Pattern[str], word: re.Pattern[str], new: str) -> Iterator[str]:
-    """Arguments with `new` for each `word` that stands as a `host`; in ``-h db -U db`` the user keeps its name."""
-    hosts, start = [range(*found.span()) for found in host.finditer(" ".join(arguments))], 0
+def _with_host(arguments: list[str], hosts: list[range], word: re.Pattern[str], new: str) -> Iterator[str]:
+    """Arguments with `new` for each `word` within `hosts` of their line; in ``-h db -U db`` the user stays."""
+    start = 0
     for argument in arguments:
         anew = argument
         for found in reversed(list(word.finditer(argument))):

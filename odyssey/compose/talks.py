@@ -29,9 +29,10 @@ _NO_HOST = re.compile(r"(NAME|USER|USERNAME|LOGIN|PASS|PASSWORD|PASSWD|PW|DB|DAT
 _CHORE = re.compile(r"(?<![a-z])(cron(d|jobs?)?|supercronic|backups?)(?![a-z])", re.IGNORECASE)
 _DUMP = re.compile(r"\b(pg_|mysql|mariadb-|mongo)dump")
 _HOST = (
-    r"(?i:host|server|upstream|addr|address|broker|endpoint|backend|pass|node)(?i:s|name)?"
-    r"['\"]?\s*[=: \t]\s*['\"\[]*"
+    r"(?i:host|server|upstream|addr|address|broker|endpoint|backend|_pass(?=\s+[^\s=:])|(?<=[\w.-])node|node(?! \w))"
+    r"(?i:s|name)?['\"]?\s*[=: \t]\s*['\"\[]*"
 )
+_NO_PROGRAM = r"(?<=[^\s;&|] )(?<! -[-cm] )(?<!exec )"
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,7 +196,7 @@ def host_pattern(names: Iterable[str]) -> re.Pattern[str]:
         rf"|(?<![\w.-])(?:{one})[:#](?P<port>\d{{2,5}})(?!\d)"
         rf"|(?:{_HOST}|(?<!\S)-h ['\"]?)(?:{one}){end}(?::(?P<said>\d{{2,5}}))?"
         # As in `nc -z db 5432`. The number may be something else, so no port is opened for it.
-        rf"|(?<=\S )(?:{one}) (?:80|443|\d{{4,5}})(?![\w.-])"
+        rf"|{_NO_PROGRAM}(?P<bare>{one}) (?:80|443|\d{{4,5}})(?![\w.-])"
     )
 
 

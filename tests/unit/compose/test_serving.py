@@ -282,3 +282,23 @@ def test_a_name_that_stays_where_it_may_be_a_host_is_told() -> None:
     assert found["a"]["health"]["command"][-1] == "psql -h my-db -U my_db" and "dependsOn" not in found["b"]
     assert "keeps my_db; if it means the service" in guessed
     assert "the file s has to say so" in told(text, Kind.IMPOSSIBLE, s="monitor m pg 5432 2")
+
+
+@pytest.mark.parametrize(
+    ("service", "line"),
+    [
+        ("my_b", "gosu www my_b 8080"), ("a", "python -m my_b 8000"), ("a", "sh -c 'x && my_b 8000'"),
+        ("a", "sh -c 'exec my_b 80'"), ("a", "node my_b"), ("my_b", "redis-server --requirepass my_b"),
+    ],
+)  # fmt: skip
+def test_a_program_or_password_that_is_called_like_a_service_keeps_its_name(service: str, line: str) -> None:
+    other = "a" if service == "my_b" else "my_b"
+    found = networks(f'services: {{{service}: {{image: x, entrypoint: "{line}"}}, {other}: {{image: y}}}}')
+    assert "my_b" in " ".join(found[service.replace("_", "-")]["entrypoint"])
+
+
+@pytest.mark.parametrize("value", ["-v -h {} -U my_db", "Server={};Database=my_db", "host={} user=my_db dbname=my_db"])
+def test_user_and_database_beside_a_host_keep_their_names(value: str) -> None:
+    said = f"{{TO: '{value.format('my_db')}', DB_PASS: my_db}}"
+    found = networks(f"services: {{a: {{image: a, environment: {said}}}, my_db: {{image: postgres}}}}")
+    assert found["a"]["environment"] == {"TO": value.format("my-db"), "DB_PASS": "my_db"}
