@@ -245,7 +245,7 @@ def _in_the_way(news: TxProgress, record: TxRecord) -> Mapping[str, str]:
 def _tried(news: TxProgress) -> list[str]:
     """The host that says that it tried in vain, if this news does."""
     name, reason = news.participant, news.reason or ""
-    if news.kind != "vote" or name is None or reason == "yes" or INTERRUPTED in reason:
+    if news.kind != "vote" or name is None or reason in ("yes", INTERRUPTED):
         return []
     return [] if reserved_role(name) in PARTICIPANTS or reason.startswith(f"host {name}: {OUT_OF_ORDER}") else [name]
 

@@ -12,6 +12,7 @@ import pytest
 from odyssey.deciding import decide, joining
 from odyssey.orchestrator.steps import _tried
 from odyssey.planning.goals import WithdrawGoal
+from rdmp.participant_core import INTERRUPTED
 from tests.integration import engine_world
 from tests.integration.engine_world import STATEFUL, Json, World
 from tests.unit.planning.worlds import network, opening, platform
@@ -207,3 +208,8 @@ def test_a_host_that_is_out_of_order_has_not_tried_a_revision() -> None:
     words = "host h1: it is out of order: this host has no NIC eth1"
     assert not _tried(Mock(kind="vote", participant="h1", reason=words))
     assert _tried(Mock(kind="vote", participant="h1", reason=f"node shop-db-1 on host h1: it printed: {words}"))
+
+
+def test_a_node_cannot_excuse_its_failure_by_what_it_prints() -> None:
+    assert not _tried(Mock(kind="vote", participant="h1", reason=INTERRUPTED))
+    assert _tried(Mock(kind="vote", participant="h1", reason=f"node shop-db-1: its last log lines:\n{INTERRUPTED}"))
