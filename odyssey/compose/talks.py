@@ -33,6 +33,7 @@ _HOST = (
     r"(?i:s|name)?['\"]?\s*[=: \t]\s*['\"\[]*"
 )
 _NO_PROGRAM = r"(?<=[^\s;&|] )(?<! -[-cm] )(?<!exec )"
+"""Not where the name of a program stands: first in a command, or after `-c`, `-m`, `--` or `exec`."""
 
 
 @dataclass(frozen=True, slots=True)
