@@ -81,6 +81,11 @@ class GroupCommit:
         self._unmoved = 0  # commits since the last checkpoint
         self.syncs = 0
 
+    @property
+    def dead(self) -> BaseException | None:
+        """Why no work will ever be done again; None while a later try may do better."""
+        return self._dead
+
     async def open(self) -> None:
         """Open or create the file (mode 0600) and apply the schema. Raises sqlite3.Error."""
         started: asyncio.Future[None] = asyncio.get_running_loop().create_future()

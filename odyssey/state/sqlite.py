@@ -74,6 +74,7 @@ class SqliteStore(Store):
         self._meta = Meta(SCHEMA_VERSION, "", 0)
         self._leader: Holder | None = None
         self._lock: int | None = None
+        self._dead = asyncio.Event()
 
     async def open(self) -> None:
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -89,7 +90,14 @@ class SqliteStore(Store):
         try:
             return await self._database.run(work, durable=durable)
         except (sqlite3.Error, json.JSONDecodeError) as error:
+            if self._database.dead is not None:
+                self._dead.set()
+                raise await self.failed() from error
             raise self._failed(error) from error
+
+    async def failed(self) -> StoreError:
+        await self._dead.wait()
+        return StoreError(f"{self._path}: cannot be used until odysseyd has started again: {self._database.dead!r}")
 
     def _failed(self, error: Exception) -> StoreError:
         if (damaged := str(error) if isinstance(error, json.JSONDecodeError) else damage(error)) is not None:

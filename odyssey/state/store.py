@@ -252,7 +252,7 @@ class Store(ABC):
         return await self.acquire(holder)
 
     async def failed(self) -> StoreError:
-        """Wait until this leader can never write again, and return why: FencedError or LostError."""
+        """Wait until this leader can never write again, and return why, such as FencedError or LostError."""
         return await asyncio.Future[StoreError]()
 
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
 from pathlib import Path
 
@@ -93,4 +94,17 @@ async def test_the_files_are_readable_by_the_owner_alone(tmp_path: Path) -> None
     await store.open()
     assert (tmp_path / "state").stat().st_mode & 0o777 == 0o700
     assert (tmp_path / "state" / "odyssey.db").stat().st_mode & 0o777 == 0o600
+    await store.close()
+
+
+async def test_a_store_whose_log_was_removed_has_failed_so_that_odysseyd_ends(tmp_path: Path) -> None:
+    store = SqliteStore(tmp_path)
+    await store.open()
+    failed = asyncio.create_task(store.failed())
+    await store.get("a")
+    assert not failed.done()
+    (tmp_path / "odyssey.db-wal").unlink()
+    with pytest.raises(StoreError):
+        await store.get("a")
+    assert "odyssey.db-wal was removed" in str(await asyncio.wait_for(failed, 5))
     await store.close()
