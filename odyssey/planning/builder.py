@@ -46,7 +46,7 @@ from odyssey.planning.steps import (
     TransactionStep,
     WatchStep,
 )
-from odyssey.planning.summary import closed, crowded, difference, gathered, shown
+from odyssey.planning.summary import closed, crowded, crowded_members, difference, gathered, shown
 from odyssey.planning.volumes import volume_notes
 
 T = TypeVar("T")
@@ -274,7 +274,7 @@ class Builder:
             *self.notes, *closed(self._before, self.now), *shown(self._before, self.now),
             *crowded(self.now, self.left_out), *volume_notes(self._before, self.now),
             *cache_notes(self._before, self.now), *quota_notes(self._before, self.now),
-            *gathered(self._before, self.now),
+            *gathered(self._before, self.now), *crowded_members(self._before, self.now, self.left_out),
         )  # fmt: skip
         steps = (*((FetchStep(tuple(self._fetches)),) if self._fetches else ()), *self._steps)
         return Plan(self._before.index, steps, changes, frozenset(locks) | reserved, notes, tuple(self.afterwards))

@@ -414,8 +414,33 @@ def crowded(snapshot: Snapshot, left_out: Mapping[str, Mapping[str, str]]) -> It
         hosts = {node.host for node in nodes}
         if len(nodes) < 2 or len(hosts) > 1 or not reasons:
             continue
-        by_reason: dict[str, list[str]] = {}
-        for host, reason in reasons.items():
-            by_reason.setdefault(reason, []).append(host)
-        others = [f"{listed(names)} ({reason})" for reason, names in by_reason.items()]
-        yield f"all {len(nodes)} nodes of {key} are on {hosts.pop()}; left out: {listed(others)}"
+        yield f"all {len(nodes)} nodes of {key} are on {hosts.pop()}; left out: {_with_reasons(reasons)}"
+
+
+def crowded_members(before: Snapshot, now: Snapshot, left_out: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
+    """New members of a cluster whose volumes tie them to the host of another, while a host without any was left out."""
+    told: set[str] = set()
+    for key, reasons in sorted(left_out.items()):
+        network = now.network(key)
+        if not reasons or key in told or key in before.networks or network is None or not network.own_paths:
+            continue
+        members: dict[str, set[str]] = {}  # by host
+        for one in now.platforms[network.platform].networks.values():
+            if one.own_paths and one.image == network.image:
+                for node in now.nodes_of(one.key):
+                    members.setdefault(node.host, set()).add(one.key)
+        free = {host: reason for host, reason in reasons.items() if host not in members}
+        for host, keys in sorted(members.items()):
+            if free and key in keys and len(keys) > 1:
+                told |= keys
+                yield (
+                    f"{listed(sorted(keys))} have the same image, and their volumes keep them together on {host} "
+                    f"until `volume move`; left out: {_with_reasons(free)}"
+                )
+
+
+def _with_reasons(reasons: Mapping[str, str]) -> str:
+    by_reason: dict[str, list[str]] = {}
+    for host, reason in reasons.items():
+        by_reason.setdefault(reason, []).append(host)
+    return listed([f"{listed(names)} ({reason})" for reason, names in by_reason.items()])

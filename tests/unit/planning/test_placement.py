@@ -84,6 +84,13 @@ def test_volumes_of_one_image_share_a_host_where_no_other_fits() -> None:
     assert [node.host for node in state.nodes.values()] == ["h2", "h2"]
 
 
+def test_a_plan_tells_that_members_share_a_host_because_another_is_away() -> None:
+    (told,) = notes(platform(members(3)), snapshot(absent=["h3"]))
+    assert told.startswith("shop/etcd1, shop/etcd3 have") and told.endswith("left out: h3 (not connected)")
+    assert notes(platform(members(2)), snapshot(absent=["h3"])) == ()
+    assert notes(platform(members(4)), snapshot()) == ()
+
+
 def test_labels_choose_hosts() -> None:
     state = apply(one(count=3, placement={"labels": {"zone": "z2"}}))
     assert hosts_of(state, "shop/app") == {"h2": 3}
