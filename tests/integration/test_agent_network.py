@@ -153,7 +153,8 @@ async def test_no_nic_with_a_carrier_is_refused(host: DockerHost, agent: Agent) 
     finally:
         for number in (0, 1):
             host.set_wire(number, "up")
-    assert reasons == ("it is out of order: none of the NICs eth0, eth1 has a carrier; check the cables and the switch",)
+    why = "none of the NICs eth0, eth1 has a carrier; check the cables and the switch"
+    assert reasons == (f"it is out of order: {why}",)
 
 
 def _parsed(number: int) -> NodeSpec:
