@@ -21,6 +21,7 @@ _LISTEN = 0x0A
 _FIN_WAIT2 = 0x05
 _OPEN = frozenset({0x01, 0x02, 0x03, 0x04, _FIN_WAIT2, 0x08, 0x09, 0x0B, 0x0C})
 _LINE = re.compile(r": (\w+):(\w+) (\w+):\w+ (\w+)(?: +\S+){5} +(\d+)")
+"""Local address and port, remote address, state and, five columns on, the inode."""
 
 
 @dataclass(frozen=True, slots=True)
