@@ -36,6 +36,8 @@ class BeaconEar:
     def __init__(self, name: str, index: int) -> None:
         self.lost = False
         """Beacons are sent, and none arrives."""
+        self.arrived = False
+        """The last one did."""
         self._missed = 0
         self._since = 0.0
         program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *line) for line in _FILTER))
@@ -63,4 +65,5 @@ class BeaconEar:
             for _ in range(READ_LIMIT):
                 self._socket.recv(1)
                 self._missed = 0
+        self.arrived = not self._missed
         self.lost = self._missed >= MISS_LIMIT and now - self._since >= MISS_SECONDS

@@ -3,6 +3,7 @@
 
 The kernel changes over by itself; the agent puts back what went with a carrier, and tells. It also keeps nodes from a
 NIC whose carrier came back, until the switch there says that it forwards, and from one whose switch has gone silent.
+A NIC that drops IP does not answer, so that its switch sends by the other one too.
 """
 
 from __future__ import annotations
@@ -47,12 +48,12 @@ class LldpEar:
         nic: HostNic,
         clock: Callable[[], float],
         told: Callable[[bool], None] = lambda _: None,
-        others: Callable[[], Iterable[lldp.Announcement]] = tuple,
+        others: Callable[[], Iterable[LldpEar]] = tuple,
     ) -> None:
         """`clock` gives monotonic seconds; `told` is called after each announcement, with whether the port has been
         speaking for long enough that the silence of another one means something.
 
-        `others` returns by which ports the host's other NICs are `in_touch`.
+        `others` returns the ears of the host's other NICs.
         """
         self._name = name
         self.index = nic.index
@@ -94,9 +95,15 @@ class LldpEar:
             self._beacons.close()
 
     def loses_beacons(self) -> bool:
-        """Tell whether the switch port says that it sends beacons, and none arrives."""
-        is_sent = self._last is not None and self._last[0].beacon and self.heard() is not None
+        """Tell whether the switch port says that it sends beacons, and none arrives; or did so until it was shut."""
+        is_sent = self._last is None or (self._last[0].beacon and self.heard() is not None)
         return is_sent and self._beacons is not None and self._beacons.lost
+
+    def carries(self) -> bool:
+        """Tell whether this NIC is proven both ways: it gets beacons, and its switch port hears it and forwards."""
+        said = self._last[0] if self._last is not None and self.heard() is not None else None
+        is_heard = said is not None and said.beacon and said.answered and not self.doubted
+        return is_heard and self._beacons is not None and self._beacons.arrived
 
     def follow(self, nic: HostNic) -> None:
         """Forget what was said before the carrier changed: the cable may lead elsewhere."""
@@ -162,9 +169,9 @@ class LldpEar:
         size, then = self._largest
         before = self._last[0] if self._last is not None else announcement
         if announcement.signature and (self._last is None or before.signature != announcement.signature):
-            self._answer(announcement)  # once, though it comes in two sizes
             if announcement.beacon:
                 self._expect_beacon(now)
+            self._answer(announcement)  # once, though it comes in two sizes
         same = (before.datapath_id, before.port) == (announcement.datapath_id, announcement.port)
         if not same or announcement.size >= size or now - then > announcement.ttl:
             self._largest = (announcement.size, now)
@@ -191,9 +198,15 @@ class LldpEar:
             self._warned = True
 
     def _answer(self, announcement: lldp.Announcement) -> None:
+        """A port that gets no answer is shut. A filter that drops the beacon alone does so on every NIC."""
+        others = list(self._others())
+        is_lost = announcement.beacon and self._beacons is not None and self._beacons.lost
+        if is_lost and any(ear.carries() for ear in others):
+            return
         name, *_, mac = self._socket.getsockname()
+        in_touch = [ear.in_touch for ear in others if ear.in_touch is not None]
         with contextlib.suppress(OSError):  # the NIC is going, or its queue is full: the next one is answered
-            self._socket.send(lldp.answer(announcement, mac, name, self._others()))
+            self._socket.send(lldp.answer(announcement, mac, name, in_touch))
 
     def _listen(self) -> None:
         if self._socket.fileno() >= 0:
@@ -275,8 +288,8 @@ class NicWatch:
                 notices.recv(NOTICE_SIZE)
 
     def _listen(self, name: str, nic: HostNic) -> LldpEar:
-        def others() -> Iterable[lldp.Announcement]:
-            return (ear.in_touch for other, ear in self._ears.items() if other != name and ear.in_touch is not None)
+        def others() -> Iterable[LldpEar]:
+            return (ear for other, ear in self._ears.items() if other != name)
 
         return LldpEar(name, nic, time.monotonic, self._compare, others)
 

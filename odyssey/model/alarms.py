@@ -53,9 +53,9 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
     """Everything that is wrong, with odysseyd's `own`, worst first; what follows from another is counted there."""
     sources: tuple[Source, ...] = (
         _fenced, _twins, fabric_alarms.controllers, place_alarms.places, fabric_alarms.switches, _frozen, _hosts,
-        _drains, _networks, _rollouts, journals, fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders,
-        transactions, fabric_alarms.netconf, _certificates, _disks, machine_alarms.hypervisors, _left_open,
-        fabric_alarms.stranded, fabric_alarms.filtered, dead_containers,
+        _drains, _networks, _rollouts, journals, fabric_alarms.filtered, fabric_alarms.cables, fabric_alarms.ports,
+        fabric_alarms.borders, transactions, fabric_alarms.netconf, _certificates, _disks, machine_alarms.hypervisors,
+        _left_open, fabric_alarms.stranded, dead_containers,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from odyssey.model.alarm import Alarm, Severity
-from odyssey.model.fabric_alarms import other_router
+from odyssey.model.fabric_alarms import dead_ends, other_router
 from odyssey.model.naming import CONTROLLER, is_controller, maintenance_document
 from odyssey.model.places import command
 from odyssey.model.sight import MEND_REFUSAL, Json, Sight, Silence, Told, part, port_subject, shortened
@@ -207,7 +207,8 @@ def _of_nic(sight: Sight, host: str, attachment: Json) -> Finding | None:
     if nic["mtu"] < mtu:
         text = f"{name} of {host} has the MTU {nic['mtu']}, and the fabric {mtu}"
         return Finding("fault", name, text, f"on {host}: ip link set {name} mtu {mtu}, {lasting}")
-    if not nic["carrier"] and attachment["switch"] in sight.switches.keys() - sight.away:
+    is_shut = port_subject(attachment["switch"], attachment["port"]) in dead_ends(sight)  # an alarm tells why
+    if not nic["carrier"] and not is_shut and attachment["switch"] in sight.switches.keys() - sight.away:
         port = f"port {attachment['port']} of {attachment['switch']}"
         return Finding("fault", name, f"{name} of {host} has no carrier", f"look at its cable, and at {port}")
     return None
@@ -289,7 +290,7 @@ def _described(name: str, there: Json) -> str:
 def _of_cable(sight: Sight, end: str, check: str, far_switch: str) -> Iterator[Finding]:
     """One end of a cable that is right or silent; all else is an alarm."""
     cable = next((one for one in sight.cables if one["at"] == end), None)
-    if far_switch in sight.unused:
+    if far_switch in sight.unused or (cable is not None and f"port/{cable['expected']}" in dead_ends(sight)):
         return
     if cable is None or far_switch not in sight.switches.keys() - sight.away:
         yield Finding("warning", check, f"the cable of {end} was not tried", f"first: odysseyctl doctor {far_switch}")

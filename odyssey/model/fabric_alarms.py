@@ -219,19 +219,31 @@ def cables(sight: Sight) -> Iterator[Alarm]:
 
 
 def filtered(sight: Sight) -> Iterator[Alarm]:
-    """NICs that drop what is meant for nodes. Nothing moves by itself: a filter may drop the beacon alone."""
+    """NICs that drop what is meant for nodes. Beside a sound one such a NIC does not answer: its cable seems dead."""
+    dead = dead_ends(sight)
     for host, told in sorted(sight.agents.items()):
-        nics = sorted(one["nic"] for one in sight.ports_of(host) if one.get("nic") and one["switch"] in sight.switches)
-        if not (lost := [nic for nic in nics if part(told, "nics").get(nic, {}).get("beaconsLost")]):
+        ends = (one for one in sight.ports_of(host) if one.get("nic") and one["switch"] in sight.switches)
+        at, nics = {one["nic"]: port_subject(one["switch"], one["port"]) for one in ends}, part(told, "nics")
+        lost = sorted(nic for nic in at if nics.get(nic, {}).get("beaconsLost"))
+        used = [nic for nic in lost if at[nic] not in dead and nics[nic].get("carrier")]
+        if not (lost := [nic for nic in lost if nic in used or at[nic] in dead]):
             continue
-        nodes = len(sight.nodes_on(host))
+        nodes = len(sight.nodes_on(host)) if used else 0
         felt = f"its {plural(nodes, 'node')} may be" if nodes else "a node there would be"
         yield Alarm(
             Severity.CRITICAL if nodes else Severity.MAJOR, f"nic/{host}:{lost[0]}",
-            f"LLDP arrives at {named(lost)} of {host}, but IP packets do not: {felt} healthy and out of reach",
-            f"odysseyctl host drain {host}; look there for a filter: tc filter show dev {lost[0]} ingress, nft list"
-            " ruleset netdev, XDP, or a hypervisor that drops frames for other MAC addresses (docs/fabric.md)",
+            f"LLDP arrives at {named(lost)} of {host}, but IP packets do not: "
+            + (f"{felt} healthy and out of reach" if used else "it is not used while there is another way"),
+            (f"odysseyctl host drain {host}; " if used else "")
+            + f"look on {host} for a filter: tc filter show dev {lost[0]} ingress, nft list ruleset netdev, XDP, or a"
+            " hypervisor that drops frames for other MAC addresses (docs/fabric.md)",
+            affects=tuple(one for nic in lost if at[nic] in dead for one in (f"nic/{host}:{nic}", at[nic])),
         )  # fmt: skip
+
+
+def dead_ends(sight: Sight) -> set[str]:
+    """The subjects of ports and NICs at which nothing arrives in spite of a carrier; the controller may shut them."""
+    return {_end(cable["at"]) for cable in sight.cables if cable["state"] == "dead"}
 
 
 def _end(text: str) -> str:

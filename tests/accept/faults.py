@@ -7,6 +7,7 @@ import signal
 import subprocess
 from abc import ABC, abstractmethod
 
+from agents.beacon import MISS_SECONDS
 from lab import Lab, netns, processes, topology
 from lab.netns import Cable, End
 
@@ -238,11 +239,28 @@ class CableDeaf(Fault):
         self.returns = {host: TRIAL + CHANGEOVER}
 
     def strike(self) -> None:
-        self._tc("replace", "blackhole")
+        self._tc("qdisc", "replace", "root", "blackhole")
 
     def heal(self) -> None:
-        self._tc("del")
+        self._tc("qdisc", "del", "root")
 
-    def _tc(self, verb: str, *kind: str) -> None:
-        command = ["tc", "qdisc", verb, "dev", self._sender.interface, "root", *kind]
+    def _tc(self, what: str, verb: str, *more: str) -> None:
+        command = ["tc", what, verb, "dev", self._sender.interface, *more]
         subprocess.run(netns.inside(self._sender.netns, command), check=True, capture_output=True)
+
+
+class NicFiltered(CableDeaf):
+    """A NIC of a host drops the IP packets that arrive, and nothing else."""
+
+    hidden = CableDeaf.hidden + MISS_SECONDS + INTERVAL
+
+    def __init__(self, lab: Lab, host: str, number: int) -> None:
+        super().__init__(lab, host, number, from_host=True)
+        self.name = f"{host} eth{number}"
+
+    def strike(self) -> None:
+        self._tc("qdisc", "add", "clsact")
+        self._tc("filter", "add", "ingress", "protocol", "ip", "bpf", "da", "bytecode", "1,6 0 0 2")  # TC_ACT_SHOT
+
+    def heal(self) -> None:
+        self._tc("qdisc", "del", "clsact")

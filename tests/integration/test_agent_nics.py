@@ -409,6 +409,32 @@ async def test_a_filter_that_drops_ip_is_told(watching: Agent, monkeypatch: pyte
         wire.close()
 
 
+async def test_a_nic_that_drops_ip_answers_only_if_no_other_carries(
+    watching: Agent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wires, ours = [Wire(number, lldp.ETHERTYPE) for number in (0, 1)], hearing.beacon(inventory())
+    monkeypatch.setattr(beacon, "MISS_SECONDS", 0)
+
+    async def answers(nic: int, *, arrives: bool, answered: bool = True) -> bool:
+        """Whether the last of several announcements is answered."""
+        ear = watching.driver._nics._ears[f"eth{nic}"]
+        for _ in range(beacon.MISS_LIMIT + 1):
+            if arrives:
+                wires[nic].send(ours)
+            said = lldp.Announcement(nic, 1, os.urandom(40), ttl=60, answered=answered, beacon=True)
+            with patch.object(lldp, "answer", wraps=lldp.answer) as answer:
+                wires[nic].send(said.frame(ours[6:12]))
+                await until(lambda: ear._last is not None and ear._last[0].signature == said.signature)  # noqa: B023
+        return answer.called
+
+    assert await answers(1, arrives=False) and await answers(0, arrives=False), "a filter of beacons alone"
+    assert await answers(1, arrives=True, answered=False) and await answers(0, arrives=False), "the other is not heard"
+    assert await answers(1, arrives=True) and not await answers(0, arrives=False)
+    assert await answers(0, arrives=True)
+    for wire in wires:
+        wire.close()
+
+
 async def test_it_is_logged_once_that_no_beacon_can_be_heard(watching: Agent, caplog: pytest.LogCaptureFixture) -> None:
     wire = Wire(0, lldp.ETHERTYPE)
     with patch("agents.nics.BeaconEar", side_effect=OSError("no descriptor")):

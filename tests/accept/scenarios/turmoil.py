@@ -209,6 +209,7 @@ class _Run:
         return chance.choice((
             SwitchOff(lab, lab.settings.switches[cable]), HostOff(lab, chance.choice(self._victims)),
             faults.CablePulled(lab, host, cable), faults.CableDeaf(lab, host, cable, from_host=chance.random() < 0.5),
+            faults.NicFiltered(lab, host, cable),
         ))  # fmt: skip
 
     async def _node(self) -> tuple[str, int] | None:

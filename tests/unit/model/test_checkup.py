@@ -84,6 +84,15 @@ def test_a_nic_that_loses_beacons_is_a_fault() -> None:
     assert not wrong(cluster({"beaconsLost": False}))
 
 
+def test_a_port_that_is_shut_for_a_filter_blames_no_cable() -> None:
+    seen = cluster({"beaconsLost": True, "carrier": False}, "down", fabric=samples.report(down=[SwitchPort("sw2", 2)]))
+    assert [one.subject for one in alarms_of(seen)] == ["port/sw2:2"], "it was pulled"
+    dead = {"at": "sw2:2", "state": "dead", "expected": "host h2 eth1", "heard": None, "text": "dead"}
+    seen = replace(seen, cables=[*seen.cables, dead])
+    assert [(one.severity, one.subject) for one in alarms_of(seen)] == [("major", "nic/h2:eth1")]
+    assert "IP packets do not: it is not used while there is another way" in told(seen)
+
+
 def test_a_cable_that_hears_nothing_is_a_fault_unless_its_switch_is_away() -> None:
     assert "disable-fw-lldp" in told(cluster(cable="silent"))
     away, *untried = wrong(cluster(cable="silent", fabric=samples.report(away=["sw2"])))
