@@ -26,6 +26,8 @@ test('an address gives back what was put in, and anything else is Now', () => {
   assert.deepEqual(parse(link({}, 'path', at)), at);
   for (const odd of ['', '#', '#/constructor', '#/?place=path', '#code=x']) assert.equal(parse(odd).place, 'now');
   assert.equal(back({place: 'events', words: 'h1', tx: 't.1'}), '#/events?words=h1');
+  assert.equal(link({pick: 'network/shop/app'}, 'change'), '#/change?of=shop');
+  assert.equal(link({pick: 'network/shop/app'}, 'change', {of: 'mail'}), '#/change?of=mail');
 });
 
 test('a tier stands behind the longest way to it, and has the sum of what ends in it', () => {

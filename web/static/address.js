@@ -10,9 +10,10 @@ export function parse(hash) {
   return {...Object.fromEntries(given), place: Object.hasOwn(PLACES, place) ? place : 'now'};
 }
 
-/** The inverse. The platform at which one looks stays, unless `more` says otherwise. */
+/** The inverse. Unless `more` says otherwise, the platform stays, and Change opens that of a chosen network. */
 export function link(at, place, more = {}) {
-  const pairs = Object.entries({platform: at.platform, ...more}).filter(([key, value]) => value && key !== 'place');
+  const of = place === 'change' && /^network\/([^/]+)/.exec(at.pick ?? '')?.[1];
+  const pairs = Object.entries({platform: at.platform, of, ...more}).filter(([key, value]) => value && key !== 'place');
   const query = pairs.map(([key, value]) => `${key}=${encodeURIComponent(value).replaceAll('%2F', '/')}`).join('&');
   return `#/${place}${query && `?${query}`}`;
 }
