@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from odyssey.deciding.decide import Decision, decide
@@ -19,7 +19,7 @@ from odyssey.deciding.pools import Need, tend
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.naming import fenced_document, network_document, network_key
 from odyssey.model.roster import Roster
-from odyssey.model.sight import NO_QUOTA, NO_ROOM
+from odyssey.model.sight import NO_QUOTA, NO_ROOM, NO_START
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import DRAINING, STANDBY, NodeState
 from odyssey.orchestrator.callers import Callers
@@ -30,6 +30,7 @@ from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.steps import STALE_SECONDS
 from odyssey.orchestrator.witnesses import Witnesses
+from odyssey.planning.builder import ABSENT
 from odyssey.planning.goals import MakeMachineGoal, RemoveMachineGoal, StartGoal, StopAgainGoal, TaskGoal, WithdrawGoal
 from odyssey.planning.quotas import QUOTA_PATH
 from odyssey.planning.steps import Fetch
@@ -38,6 +39,7 @@ from odyssey.state.view import StateView
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
 from rdmp.texts import OUT_OF_ORDER
+from schemas import Fault
 
 _log = logging.getLogger(__name__)
 SUBJECT = "odysseyd"
@@ -327,9 +329,7 @@ class Decider:
                 self._mended(decision)
         except RpcError as error:
             if error.code == "refused" and isinstance(goal := decision.goal, StartGoal | TaskGoal):
-                told = (f"{one.found}: {one.expected.partition('; ')[2] or one.expected}" for one in error.faults)
-                lack = NO_QUOTA if any(one.path == QUOTA_PATH for one in error.faults) else NO_ROOM
-                self._refused[_revision(goal)] = Tries(1, self._now(), f"{lack} {'; '.join(told)}")
+                self._refused[_revision(goal)] = Tries(1, self._now(), _lack(error.faults))
             elif error.code == "refused" and wish is not None:
                 self._count(wish, "; ".join(one.message for one in error.faults))
                 self._rest(decision)
@@ -428,6 +428,14 @@ def _recent(tries: Mapping[str, Tries], state: Snapshot, since: float, kept: Con
     known = {*state.networks, *(roster.subject for roster in Roster.all(state))}
     counting = (key for key, one in tries.items() if one.at > since or key in kept)
     return {key: tries[key] for key in counting if key.rpartition("/")[0] in known}
+
+
+def _lack(faults: Sequence[Fault]) -> str:
+    """What a start that was refused waits for. People and pools answer `NO_ROOM` with more hosts."""
+    if all(one.found == ABSENT or one.path.endswith(".subnet") for one in faults):
+        return f"{NO_START} {'; '.join(one.expected for one in faults)}"
+    told = (f"{one.found}: {one.expected.partition('; ')[2] or one.expected}" for one in faults)
+    return f"{NO_QUOTA if any(one.path == QUOTA_PATH for one in faults) else NO_ROOM} {'; '.join(told)}"
 
 
 def _wish(decision: Decision, state: Snapshot) -> str | None:

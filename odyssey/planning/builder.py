@@ -49,6 +49,8 @@ from odyssey.planning.steps import (
 from odyssey.planning.summary import closed, crowded, crowded_members, difference, gathered, shown
 from odyssey.planning.volumes import volume_notes
 
+ABSENT = "not connected"
+"""What the fault of a plan has found of a participant that is away."""
 T = TypeVar("T")
 ALL_PLATFORMS = "platforms"
 """Lock of whatever changes which platforms and networks there are: subnets, VLANs and ids are cluster-wide."""
@@ -289,7 +291,7 @@ class Builder:
         for name, step in absent.items():
             kind = PARTICIPANTS.get(name)
             path, who = (kind.path, kind.called) if kind else (f"$.hosts.{name}", f"the agent of {name}")
-            faults.append(fault(path, "not connected", f"{who} to be connected: it takes part in: {step.title}"))
+            faults.append(fault(path, ABSENT, f"{who} to be connected: it takes part in: {step.title}"))
         if faults:
             raise PlanRefused(*by_path(faults))
 

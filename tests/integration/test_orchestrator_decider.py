@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock, Mock, patch
 import pytest
 
 from odyssey.deciding import decide, joining
+from odyssey.model.ipam import AddressPool
 from odyssey.orchestrator.steps import _tried
 from odyssey.planning.goals import WithdrawGoal
 from rdmp.participant_core import INTERRUPTED
@@ -232,3 +233,28 @@ def test_a_host_that_is_out_of_order_has_not_tried_a_revision() -> None:
 def test_a_node_cannot_excuse_its_failure_by_what_it_prints() -> None:
     assert not _tried(Mock(kind="vote", participant="h1", reason=INTERRUPTED))
     assert _tried(Mock(kind="vote", participant="h1", reason=f"node shop-db-1: its last log lines:\n{INTERRUPTED}"))
+
+
+@pytest.mark.parametrize(
+    ("lacking", "told"),
+    [
+        ("controller", "a start waits for the controller to be connected"),
+        ("address", "a start waits for a free address for shop-app-"),
+        ("room", "no host can take 0.5 cpus and 128 MiB for shop-app-"),
+    ],
+)
+async def test_only_what_hosts_lack_is_told_as_a_lack_of_room(
+    world: World, monkeypatch: pytest.MonkeyPatch, lacking: str, told: str
+) -> None:
+    """Those words make people add hosts, and pools machines."""
+    await world.apply(platform({"app": network(1, count=3)}), nodes=1 if lacking == "room" else 8)
+    world.participants.hosts.remove("h3")
+    await world.call("loseHost", "lose", {"Host": {"name": "h3"}})
+    if lacking == "controller":
+        world.engine.started -= 3600  # nobody is still awaited after the start
+        monkeypatch.setattr(world.participants, "present", lambda: dict.fromkeys(world.participants.hosts, 0.0))
+    elif lacking == "address":
+        monkeypatch.setattr(AddressPool, "allot", lambda *_: None)
+    for _ in range(2):
+        await world.decide()
+    assert world.decider.waits["shop/app"].startswith(told)
