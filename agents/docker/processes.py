@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import re
 import signal
 import sys
 import termios
@@ -78,6 +79,30 @@ def _piles_up(path: Path) -> bool:
             waiting = int.from_bytes(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)), sys.byteorder)
             return 3 * waiting > fcntl.fcntl(pipe, fcntl.F_GETPIPE_SZ)
     return False
+
+
+def has_another(pid: int, container: str, target: str, folder: Path) -> bool:
+    """Whether a container has something else than `folder` bound at `target`; False where that cannot be told.
+
+    The tables of mounts tell it. A look into the container could be led astray by links, or hang on NFS.
+    """
+    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:  # the process may end at any moment
+        stack.callback(os.close, held := os.open(folder, os.O_PATH))
+        told = (_PROC / "self" / "fdinfo" / str(held)).read_text(encoding="ascii").split()
+        bound = {(device, root) for _, device, root, point in _mounts(str(pid)) if point == Path(target)}
+        for number, device, root, point in _mounts("self"):
+            if number == told[told.index("mnt_id:") + 1] and (path := folder.resolve()).is_relative_to(point):
+                same = (device, root / path.relative_to(point)) in bound
+                return bool(bound) and not same and _belongs(pid, container)
+    return False
+
+
+def _mounts(process: str) -> Iterator[tuple[str, str, Path, Path]]:
+    """Of each mount its id, its device, its root on that, and where it is (proc_pid_mountinfo(5))."""
+    for line in (_PROC / process / "mountinfo").read_bytes().split(b"\n")[:-1]:
+        fields = (re.sub(rb"\\([0-7]{3})", lambda one: bytes([int(one[1], 8)]), one) for one in line.split(b" ")[:5])
+        number, _, device, root, point = map(os.fsdecode, fields)
+        yield number, device, Path(root), Path(point)
 
 
 def send(pid: int, container: str, number: signal.Signals) -> None:
