@@ -178,7 +178,7 @@ class Leader:
         cabling = Cabling(view, questions)
         alarms = self.alarms = Alarms(
             view, questions, hub, cabling, self.bus, certificates, self.decider, self.scaler, self.leadership.status,
-            config.state_dir, config.limits.start_grace,
+            config.name, config.state_dir, config.limits.start_grace,
         )  # fmt: skip
         self.queries = Queries(
             config.cluster, view, self.calls, questions, hub, self.leadership.status, alarms,

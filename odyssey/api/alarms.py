@@ -14,7 +14,7 @@ from odyssey.api.bus import Bus
 from odyssey.api.cabling import Cabling
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.model.alarm import Alarm, worst_first
-from odyssey.model.alarms import alarms_of, alarms_of_platform
+from odyssey.model.alarms import alarms_of, alarms_of_platform, disk_alarm
 from odyssey.model.dial_alarms import closed_ports
 from odyssey.model.naming import CONTROLLER, NETCONF
 from odyssey.model.sight import Sight, Silence, Told
@@ -40,13 +40,14 @@ class Alarms:
 
     def __init__(
         self, view: StateView, questions: Questions, hub: Hub, cabling: Cabling, bus: Bus,
-        certificates: Certificates, decider: Decider, scaler: Scaler, controllers: Callable[[], Answer], folder: Path,
-        grace: float,
+        certificates: Certificates, decider: Decider, scaler: Scaler, controllers: Callable[[], Answer], name: str,
+        folder: Path, grace: float,
     ) -> None:  # fmt: skip
-        """`controllers` tells who leads; `folder` is where the store lies.
+        """`controllers` tells who leads; `name` is this orchestrator's, and `folder` its `state_dir`.
 
         For `grace` seconds from now on nobody counts as away: after a start all need a moment to connect again.
         """
+        self._name = name
         self._folder = folder
         self._settled = asyncio.get_running_loop().time() + grace
         self._view = view
@@ -81,6 +82,7 @@ class Alarms:
     def of(self, sight: Sight) -> Sequence[Alarm]:
         """All that is wrong in a sight, and with odysseyd itself."""
         own = [alarm for source in self.sources for alarm in source()]
+        own += disk_alarm(self._name, {**room(self._folder), "stalled": self.stalled()})
         return alarms_of(sight, [*own, *closed_ports(sight, self._view.state())])
 
     def of_platform(self, sight: Sight, platform: str) -> Sequence[Alarm]:
@@ -103,8 +105,7 @@ class Alarms:
             except RpcError:
                 return {}
 
-        own = {"disk": {**room(self._folder), "stalled": self.stalled()}}
-        return {"odysseyd": own, **dict(zip(names, await asyncio.gather(*map(ask, names)), strict=True))}
+        return dict(zip(names, await asyncio.gather(*map(ask, names)), strict=True))
 
     async def _all_back(self) -> None:
         """After a start, wait until all are connected and a controller leads, or the grace is over."""

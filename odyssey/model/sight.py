@@ -81,7 +81,7 @@ class Sight:
     health: Mapping[str, Json] = field(default_factory=dict)
     """By host whose engine does not answer, what its agent knows of the health of its nodes all the same."""
     vitals: Mapping[str, Told] = field(default_factory=dict)
-    """By participant, and of odysseyd, what a daemon tells of itself alone: `disk`, where its journal lies; its
+    """By participant, what a daemon tells of itself alone: `disk`, where its journal lies; its
     `release` and `time`, and by how many seconds that is `ahead` of ours, give or take `doubt`."""
     domains: Mapping[str, Mapping[str, Json]] = field(default_factory=dict)
     """By hypervisor, what it sees of each of its machines."""

@@ -4,9 +4,10 @@
 from __future__ import annotations
 
 from pathlib import Path
-from unittest.mock import AsyncMock, MagicMock
+from unittest.mock import AsyncMock, MagicMock, patch
 
 from odyssey.api.alarms import Alarms
+from odyssey.model.sight import Sight
 from odyssey.model.snapshot import Snapshot
 
 
@@ -21,5 +22,13 @@ async def test_a_node_whose_transaction_finishes_meanwhile_is_not_judged_by_an_a
         return {}
 
     questions = AsyncMock(present=lambda: {"controller"}, told=AsyncMock(side_effect=finishes))
-    alarms = Alarms(view, questions, other, other, other, other, other, other, other, tmp_path, 0)
+    alarms = Alarms(view, questions, other, other, other, other, other, other, other, "o1", tmp_path, 0)
     assert (await alarms.look()).held == {"node/shop-app-5"}
+
+
+async def test_a_full_disk_of_the_leader_is_told_by_its_name(tmp_path: Path) -> None:
+    view, other = MagicMock(documents={}, state=Snapshot), MagicMock()
+    alarms = Alarms(view, other, other, other, other, other, other, other, other, "o2", tmp_path, 0)
+    with patch("odyssey.api.alarms.room", return_value={"path": "/var/lib/odyssey", "free": 0, "size": 1 << 40}):
+        found = alarms.of(Sight(0.0, {}))
+    assert "the disk of o2 is full: 0 MiB are free in /var/lib/odyssey" in [one.text for one in found]
