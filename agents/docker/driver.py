@@ -24,7 +24,7 @@ from agents.docker.events import EventStream
 from agents.docker.gonelogs import GoneLogs
 from agents.docker.inside import DockerInside
 from agents.docker.node import NodeContainers, together
-from agents.docker.processes import has_another, is_alive, is_empty, is_unread
+from agents.docker.processes import is_alive, is_empty, is_unread
 from agents.docker.sandboxes import Sandboxes
 from agents.docker.volumes import Volumes, declared_volumes
 from agents.driver import (
@@ -42,7 +42,7 @@ from agents.driver import (
 )
 from agents.exchange import Exchange
 from agents.exits import how_ended
-from agents.files import RUN_IN_CONTAINER, NodeFiles, VolumeNotes
+from agents.files import NodeFiles, VolumeNotes
 from agents.health import Probe, probe
 from agents.inside import Inside
 from agents.metrics.namespace import unanswered
@@ -247,8 +247,7 @@ class DockerDriver(HostDriver):
             workload = await self._containers.find(spec.node)
             done = workload is not None and workload.status not in _RUNNING and workload.exit_code == 0
             return Probe(done, "it has ended" if done else "it has not ended well yet")
-        last, folder = self._containers.last.get(spec.node), self._files.run_folder(spec.node)
-        if last is not None and await asyncio.to_thread(has_another, last.pid, last.id, RUN_IN_CONTAINER, folder):
+        if await self._containers.reads_old_folder(spec.node):
             return _MOVED
         if spec.health is None:
             return await self._runs(spec.node)

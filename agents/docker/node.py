@@ -34,13 +34,14 @@ from agents.docker.containers import (
 from agents.docker.engine import DockerEngine, DockerError, require_whole
 from agents.docker.idle import idling
 from agents.docker.image import busybox
+from agents.docker.processes import has_another
 from agents.docker.sandboxes import Sandboxes
 from agents.docker.tmpfs import set_modes
 from agents.docker.volumes import Volumes, declared_volumes, is_nameless, require_modest
 from agents.driver import NodeError, Stopped
 from agents.exits import KILLED
 from agents.facts import HostNic
-from agents.files import Claim, NodeFiles
+from agents.files import RUN_IN_CONTAINER, Claim, NodeFiles
 from agents.namespace import Namespace, NamespaceGone, in_thread
 from agents.plugs import Plugs
 from agents.secrets import Secrets
@@ -89,6 +90,7 @@ class NodeContainers:
         self._keep_log = keep_log
         self.last: dict[str, Container] = {}
         """What `find` found, for the time when the engine tells nothing."""
+        self._moved: dict[str, tuple[int, bool]] = {}  # by node, the answer of `reads_old_folder` for a process
 
     async def find(self, name: str) -> Container | None:
         """Return a container of ours by name. Raises NodeError if it is somebody else's."""
@@ -100,6 +102,16 @@ class NodeContainers:
             raise NodeError(_foreign(name, found))
         self.last[name] = found
         return found
+
+    async def reads_old_folder(self, node: str) -> bool:
+        """Whether a node began before `state_dir` was moved. Looked at once: a large host has thousands of mounts."""
+        if (last := self.last.get(node)) is None:
+            return False
+        if (known := self._moved.get(node)) is None or known[0] != last.pid:
+            folder = self._files.run_folder(node)
+            known = last.pid, await asyncio.to_thread(has_another, last.pid, last.id, RUN_IN_CONTAINER, folder)
+            self._moved[node] = known
+        return known[1]
 
     def open_namespace(self, container: Container) -> Namespace:
         """Open the network namespace of a running container. Raises NodeError."""
@@ -355,6 +367,7 @@ class NodeContainers:
         return await in_thread(place)
 
     async def _forget(self, node: str) -> None:
+        self._moved.pop(node, None)
         for name in (node, sandbox_name(node)):
             self.last.pop(name, None)
 

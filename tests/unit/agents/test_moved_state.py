@@ -41,7 +41,9 @@ async def test_a_node_that_reads_the_old_copy_of_its_neighbours_is_not_healthy(
     assert (await driver.probe(NODE)).ok
     (tmp_path / "a disk").rename(tmp_path / "old")
     shutil.copytree(tmp_path / "old", tmp_path / "a disk")
-    found = await driver.probe(NODE)
+    again = DockerDriver(Mock(), Mock(), tmp_path / "a disk", Mock(), stop_grace=1)
+    again._containers.last.update(driver._containers.last)
+    found = await again.probe(NODE)
     assert not found.ok
     assert "state_dir" in found.answer
 
