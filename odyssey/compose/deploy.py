@@ -11,17 +11,12 @@ from odyssey.compose import shapes
 from odyssey.compose.draft import Draft, Json, tidy
 
 _LABEL = re.compile(r"(?:node|engine)\.labels\.([\w.-]+)\s*==\s*(.+)")
-_SLOTS = 64
-"""Parts of a service address where nothing is said: each node needs one."""
 
 
 def scale(draft: Draft, value: Any, key: str) -> None:
     """`scale` and `deploy.replicas`: so many nodes, and one at least."""
     count = shapes.number(value)
     draft.document["scale"] = {"min": min(count, 1), "max": max(count, 1), "count": count}
-    if count > 1:
-        slots = {"slots": min(256, 1 << (count - 1).bit_length())} if count > _SLOTS else {}
-        draft.document["service"] = slots
     draft.taken(key)
 
 

@@ -14,6 +14,8 @@ from odyssey.compose.shapes import flag
 from odyssey.compose.talks import HOST_VARIABLE, SCHEMES, Talks, host_pattern, mentions, names_of, port_beside, stores
 from odyssey.model.references import registry_of
 
+_SLOTS = 64
+"""Parts of a service address where nothing is said: each node needs one."""
 _WEB = (80, 443)
 """TCP ports that `--reaches` opens in any case."""
 _MAIL = (25, 465, 587)
@@ -55,7 +57,8 @@ def checked(draft: Draft, talks: Talks) -> None:
         draft.impossible("expose", f"other nodes reach only {room} of its {len(ports.ports)} ports; let it use fewer")
     used = "exposedTo" in draft.document or any(server == draft.name for _, server in talks.talks)
     if used:
-        draft.document.setdefault("service", {})
+        most = draft.document.get("scale", {}).get("max", 1)
+        draft.document["service"] = {"slots": min(256, 1 << (most - 1).bit_length())} if most > _SLOTS else {}
         _called(draft)
     if "health" in draft.document or not ports.likely() or not used:
         return

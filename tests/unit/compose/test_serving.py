@@ -355,3 +355,13 @@ def test_what_is_written_into_a_folder_of_the_sources_is_told_as_lost() -> None:
 
 def test_a_worker_of_airflow_has_room_for_its_sixteen_processes() -> None:
     assert networks("services: {a: {image: 'apache/airflow:2.10.5'}}")["a"]["resources"] == {"memoryMiB": 2048}
+
+
+@pytest.mark.parametrize(("count", "address"), [(1, {}), (2, {}), (100, {"slots": 128})])
+def test_only_who_is_used_has_a_service_address_at_any_scale(count: int, address: dict[str, int]) -> None:
+    found = networks(
+        f"services: {{web: {{image: a, scale: {count}, ports: ['80']}}, "
+        f"api: {{image: b, scale: {count}, expose: [81]}}, "
+        f"worker: {{image: c, scale: {count}, depends_on: [api]}}}}"
+    )
+    assert [found[name].get("service") for name in ("web", "api", "worker")] == [address, address, None]
