@@ -211,12 +211,11 @@ def _frozen_faults(old: Network, new: Network, nodes: int) -> Iterator[Fault]:
                 expected += f"; else first scale the network to 0: apply it with {empty} and without this change"
                 yield fault(network_path(new.name, field), read(new), expected)
         elif read(old) != read(new) and not (field == "service" and new.drops_service(old)):
-            keep = 'keep "service": {}, or ' if field == "service" else ""
             yield fault(
                 network_path(new.name, field),
                 read(new),
                 f"{read(old)}, with which {nodes} {run}: it is the same for all nodes; "
-                f"{keep}first scale the network to 0: apply it with {empty} and without this change",
+                f"{_BEFORE.get(field, '')}first scale the network to 0: apply it with {empty} and without this change",
             )
 
 
@@ -241,6 +240,12 @@ _FROZEN: Mapping[str, Callable[[Network], Any]] = {
     "control": lambda network: "a cluster (control and peers)" if network.clustered else "no cluster",
 }
 """What binds nodes to each other or to their data: no node can have it otherwise than the rest."""
+
+_BEFORE = {
+    "service": 'keep "service": {}, or ',
+    "volumes": "a new volume begins empty, so fetch what it needs while a node runs (odysseyctl cp). For the change, ",
+}
+"""What to consider before a network is scaled to 0 for a change of that field."""
 
 
 def _listed(names: list[str]) -> str:

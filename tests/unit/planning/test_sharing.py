@@ -160,6 +160,11 @@ def test_refusals_tell_that_a_shared_volume_is_in_the_way() -> None:
     assert "expected only shared ones" in refused(world, apply_platform(gallery(volumes={})))
 
 
+def test_a_refusal_of_other_volumes_tells_to_copy_the_data_while_a_node_has_it() -> None:
+    told = refused(serving(), apply_platform(gallery(volumes={"/srv": {}})))
+    assert told.index("odysseyctl cp") < told.index("scale the network to 0")
+
+
 def test_an_update_to_a_volume_on_another_host_is_refused() -> None:
     world, old = serving(), {"shop-old-shared-1-data": Volume("shop-old-shared-1", "shop/old-shared", "/old")}
     world.state = seen(world.state, {"h2": HAS, "h1": old})
