@@ -10,7 +10,7 @@ from itertools import islice
 from typing import Any
 
 from odyssey.deciding.mover import COMING, Member, Move, Terms, move
-from odyssey.deciding.needs import HELD, awaited, due_tasks, ends_on_trial, held_back, out_of_order, stuck
+from odyssey.deciding.needs import HELD, awaited, due_tasks, ends_on_trial, held_back, out_of_order, stuck, unstarted
 from odyssey.deciding.outlook import Outlook, Tries
 from odyssey.deciding.places import switch_goals
 from odyssey.deciding.rollouts import turn
@@ -127,6 +127,9 @@ def decide(outlook: Outlook) -> Decisions:
         if due_tasks(outlook, network) and awaited(outlook, network) is None:
             goals.append(_tasks(outlook, network))
         step = move(members, terms_of(outlook, network))
+        if step.start and (why := unstarted(outlook, network)) is not None:
+            waits[key] = why
+            continue
         goals += _goals(outlook, network, step)
         if (why := _waits(outlook, network, step)) is not None:
             waits[key] = why

@@ -17,7 +17,7 @@ from odyssey.planning.goals import WithdrawGoal
 from rdmp.participant_core import INTERRUPTED
 from tests.integration import engine_world
 from tests.integration.engine_world import STATEFUL, Json, World
-from tests.unit.planning.worlds import network, opening, platform
+from tests.unit.planning.worlds import inventory, network, opening, platform
 from tests.waiting import PATIENCE, until
 
 world = engine_world.world
@@ -258,3 +258,20 @@ async def test_only_what_hosts_lack_is_told_as_a_lack_of_room(
     for _ in range(2):
         await world.decide()
     assert world.decider.waits["shop/app"].startswith(told)
+
+
+async def test_the_order_of_starts_outlives_a_first_apply_that_failed(world: World) -> None:
+    on_db, on_app = ({"dependsOn": {name: opening(80)}} for name in ("db", "app"))
+    await world.call("setInventory", "inventory", {"document": inventory(3)})
+    world.runner.fate, world.runner.refuses = lambda title: "aborted" if "shop-app-" in title else "done", True
+    shop = platform({"db": network(1), "app": network(2, **on_db), "lb": network(3, **on_app)})
+    assert (await world.call("addPlatform", "first", {"document": shop}))["state"] == "failed"
+    for _ in range(3):
+        await world.decide()
+    assert list(world.hosts()) == ["shop-db-1"]
+    assert world.decider.waits["shop/lb"] == "no node of shop/app has started yet, which it needs"
+    world.runner.fate = lambda title: "done"
+    world.decider._tries.clear()
+    for _ in range(3):
+        await world.decide()
+    assert sorted(world.hosts()) == ["shop-app-1", "shop-db-1", "shop-lb-1"]
