@@ -27,6 +27,7 @@ _ORDER = ("image", *schemas.document("platform")["$defs"]["network"]["properties
 """The fields of a network as the schema has them, but what runs there comes first."""
 _PASSWORD = re.compile(r"PASS$|PASSWORD|PASSWD|SECRET|TOKEN|API_?KEY|_PW$", re.IGNORECASE)
 _IN_URL = re.compile(r"://[^/\s:@]*:(?![${])[^/\s@]+@")
+_NO_PASSWORD = re.compile(r"_FILE$|_RANDOM_ROOT_PASSWORD$|ALLOW_EMPTY_(ROOT_)?PASSWORD$")
 _IN_OPTION = re.compile(r"(?<!\S)--(?!no-)[\w.-]*(pass|password|secret|token)[= ][^\s$-]", re.IGNORECASE)
 _IN_SETTING = re.compile(  # with a value of its own: no variable, template, path, number or switch
     r"""^[ \t"'-]{0,40}[\w.]{0,60}(?:(?:password|passwd|secret|token|(?:api|secret)_?key)["']? *[:=]|requirepass )"""
@@ -230,7 +231,7 @@ def _passwords(draft: Draft) -> list[str]:
     environment = draft.document.get("environment", {})
     return [
         name for name, value in environment.items()
-        if _IN_URL.search(value) or (value and _PASSWORD.search(name) and not name.endswith("_FILE"))
+        if _IN_URL.search(value) or (value and _PASSWORD.search(name) and not _NO_PASSWORD.search(name))
     ]  # fmt: skip
 
 

@@ -257,6 +257,12 @@ def test_more_ports_than_a_dependency_holds_are_told() -> None:
     assert "only 64 of its 101 ports" in told(text, Kind.IMPOSSIBLE)
 
 
+def test_a_switch_about_a_password_is_not_told_as_one() -> None:
+    said = "{MYSQL_RANDOM_ROOT_PASSWORD: 'yes', ALLOW_EMPTY_PASSWORD: 'yes', MYSQL_PASSWORD: x}"
+    steps = made(f"services: {{a: {{image: a, environment: {said}}}}}").report.steps
+    assert any("in the document (a MYSQL_PASSWORD)" in step for step in steps)
+
+
 def test_a_password_in_a_command_is_told() -> None:
     steps = made("""services:
       a: {image: a, command: '--routes=nats://u:hunter2@x:6222'}
