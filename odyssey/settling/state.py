@@ -177,7 +177,8 @@ class _Settling:
                 found = Secret(newest, at=self._now, by=BY, commitments=old.commitments if old is not None else {})
                 self._set({naming.secret_document(key): found.document()})
             elif old is not None and not old.removed and old.version not in versions:
-                self.notes.append(f"no host that was heard has the secret {key}: set it again, or remove it")
+                text = f"no host that was heard has the secret {key}"
+                self.notes.append(f"{text}: unless one that is away has it, set it again, or remove it")
 
     def platforms(self) -> None:
         """Networks and policy as the controller has them; a new network as its nodes describe it."""
