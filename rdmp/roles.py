@@ -15,13 +15,19 @@ class Role:
     Whoever ``joins`` gets its certificate by a token; the others get theirs where the CA is.  Whoever ``participates``
     takes part in transactions.  ``named`` tells who is called after the role, ``one`` of them (``netconf``) or ``many``
     (``controller``, ``controller-2``): nobody else may be called so.  With ``any`` they have names of their own.
-    A daemon ``renews`` its certificate ``itself``, others by a ``command``.
+    A daemon ``renews`` its certificate ``itself``, others by a ``command``.  Only the certificate of one that
+    ``serves`` is good at the listening end of TLS: a switch knows no roles, and takes any such for its controller.
     """
 
     joins: bool = True
     participates: bool = False
     named: Literal["any", "one", "many"] = "any"
     renews: Literal["itself", "command", "never"] = "never"
+
+    @property
+    def serves(self) -> bool:
+        """Whether it listens anywhere: each daemon does, if only for its metrics."""
+        return self.renews == "itself"
 
 
 ROLES: Mapping[str, Role] = {

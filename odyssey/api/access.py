@@ -34,6 +34,8 @@ _REMAINS = {
     "orchestrator": f"members still obey it, and it keeps the login of the store; {_STOLEN}",
 }
 """What a revocation does not take from a role."""
+_POSING = "switches would take its key for a controller's: if it was stolen, replace the CA (docs/security.md)"
+_REMAINS |= {role: f"{_REMAINS[role]}; {_POSING}" for role in ("agent", "netconf", "names", "web")}
 
 
 class Access:

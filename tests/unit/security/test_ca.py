@@ -85,6 +85,21 @@ def test_a_switch_may_have_an_rsa_key_and_nobody_else(authority: CertificateAuth
         authority.issue("agent", "h1", tmp_path / "h1", use_rsa=True)
 
 
+@pytest.mark.parametrize("role", ["user", "operator", "publisher", "monitor", "switch"])
+def test_who_only_dials_cannot_pose_as_a_controller(authority: CertificateAuthority, tmp_path: Path, role: str) -> None:
+    """The client is as a switch is: it asks for the CA, and knows no roles."""
+    stolen = authority.issue(role, "eve", tmp_path / "eve")
+    listening, dialling = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.create_default_context(cafile=stolen.ca)
+    listening.load_cert_chain(stolen.cert, stolen.key)
+    dialling.check_hostname = False
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    switch, thief = dialling.wrap_bio(back, there), listening.wrap_bio(there, back, server_side=True)
+    with pytest.raises(ssl.SSLCertVerificationError, match="purpose"):
+        for end in (switch, thief, switch):
+            with contextlib.suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+
+
 def test_files_are_replaced_whole_and_leave_nothing_behind(authority: CertificateAuthority, tmp_path: Path) -> None:
     first = authority.issue("agent", "h1", tmp_path / "h1").cert.read_bytes()
     second = authority.issue("agent", "h1", tmp_path / "h1").cert.read_bytes()
