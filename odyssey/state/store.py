@@ -23,7 +23,9 @@ RESTORED = "restored"
 EPOCH_LEAP = 1024
 """What a restore adds to the epoch, to get above those that members have seen since the backup."""
 UNRATED_PUBLISHER = "controller/"
-UNRATED_TOPICS = ("peer.connected", "peer.lost", "hub.fenced", "controller.appointed", "controller.synced")
+UNRATED_TOPICS = (
+    "peer.connected", "peer.lost", "hub.fenced", "controller.appointed", "controller.synced", "web.announced",
+)  # fmt: skip
 """Events that a member can cause at any rate: those of controllers, and what odysseyd tells when somebody dials."""
 encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
 

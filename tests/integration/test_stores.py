@@ -152,7 +152,8 @@ async def test_scaling_events_push_out_neither_history_nor_what_still_counts(sto
 async def test_a_flood_without_a_rate_takes_half_of_the_log(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "_BATCH", 7)
     now = "2999-01-01T00:00:00Z"
-    flood = [NewEvent("switch.port", {}, now, "controller/controller"), NewEvent("peer.lost", {}, now)] * 10
+    flood = [NewEvent("switch.port", {}, now, "controller/controller"), NewEvent("peer.lost", {}, now)] * 9
+    flood += [NewEvent("web.announced", {}, now)] * 2
     await store.commit(None, [NewEvent("node.admitted", {}, now)] * 4 + flood)
     assert await Retention(store, 6, 86400.0).trim() == 18
     assert [event.index for event in await store.read(0, 100)] == [2, 3, 4, 22, 23, 24]
