@@ -89,12 +89,13 @@ def _needed_elsewhere(sight: Sight, platform: str) -> Iterator[Alarm]:
 
 def _fenced(sight: Sight) -> Iterator[Alarm]:
     """Participants that have obeyed a newer leader: most likely this store is not the one that they were led with."""
-    if not sight.fenced:
+    names = sorted(name for name in sight.fenced if f"{reserved_role(name) or 'agent'}/{name}" not in sight.revoked)
+    if not names:
         return
-    names = sorted(sight.fenced)
+    epoch = max(sight.fenced[name] for name in names)
     refuse = f"{named(names)} refuse{'s' if len(names) == 1 else ''} odysseyd"
-    seen = f"epoch {max(sight.fenced.values())} was seen, and its store has epoch {sight.epoch}"
-    if max(sight.fenced.values()) <= sight.epoch:
+    seen = f"epoch {epoch} was seen, and its store has epoch {sight.epoch}"
+    if epoch <= sight.epoch:
         seen = "transactions were seen that its store lacks"
     remedy = "odysseyctl store doubt, then store compare and store settle (docs/backup.md)"
     held_up = [one["id"] for one in sight.transactions if one["awaited"] and set(one["awaited"]) <= set(names)]

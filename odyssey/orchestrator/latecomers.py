@@ -50,9 +50,9 @@ class Latecomers:
         self._hub.fence.unanswered = set(self._names)
 
     def alarms(self) -> Iterator[Alarm]:
-        """Those for whom it fails."""
-        for name, (_, why) in sorted(self._failed.items()):
-            text = f"{name} is not in line with the store since that was restored: {why}"
+        """Those for whom it fails. Nothing is tried for one that is away, and it may never come back."""
+        for name in sorted(self._failed.keys() & self._hub.connected("agent", NETCONF)):
+            text = f"{name} is not in line with the store since that was restored: {self._failed[name][1]}"
             yield Alarm(Severity.MAJOR, f"journal/{name}", text, "remove that cause; it is tried again by itself")
 
     async def run(self) -> None:

@@ -271,6 +271,21 @@ async def test_netconf_is_brought_up_to_date_after_settling(cluster: Cluster) ->
     await cluster.agrees(3)
 
 
+async def test_a_latecomer_that_has_gone_is_not_said_to_be_tried_again(cluster: Cluster) -> None:
+    async def told() -> bool:
+        return "netconf is not in line" in str(await cluster.ask("alarm.list"))
+
+    cluster.members["netconf"] = Controller("netconf")
+    await cluster.join("netconf")
+    await cluster.ask("store.doubt")
+    with patch("odyssey.orchestrator.latecomers.journal_of", side_effect=RpcError("bad_answer", "no journal")):
+        await cluster.ask("store.settle")
+        await until(told)
+    await cluster.leave("netconf")
+    await until(lambda: cluster.hub and not cluster.hub.connected("netconf"))
+    assert not await told()
+
+
 async def test_a_torn_store_is_never_led_and_takes_the_import_again(tmp_path: Path, postgresql: PostgreSQL) -> None:
     config = Config(cluster="lab", state_dir=tmp_path, pki_dir=tmp_path, store=StoreSettings(postgresql.fresh()))
     async with Stores(tmp_path, None) as old, Stores(tmp_path, config.store.url) as new:

@@ -81,6 +81,11 @@ def test_who_refuses_odysseyd_for_its_old_store_is_one_alarm() -> None:
     assert (stranger.severity, "was in another cluster" in stranger.remedy) == (Severity.MAJOR, True)
 
 
+def test_who_was_revoked_refuses_odysseyd_no_longer() -> None:
+    revoked = frozenset({"controller/controller-2", "agent/h9"})
+    assert not alarms_of(sight(fenced={"controller-2": 70, "h9": 70}, epoch=4, revoked=revoked))
+
+
 def test_a_host_without_power_is_one_alarm_that_counts_what_was_on_it() -> None:
     waiting = {"id": "c.1", "awaited": ["h2"], "created": "2026-01-01T00:00:00Z", "state": "committed"}
     found = one(sight(
