@@ -24,6 +24,7 @@ from odyssey.planning.steps import TransactionStep
 from odyssey.state.store import StoreError
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
+from rdmp.ratelimit import RateLimiter
 from rdmp.records import TxProgress, TxRecord
 from rdmp.rpc import RpcError
 
@@ -32,6 +33,9 @@ LEFT_OUT_SECONDS = 30.0
 """How long it stays out of the transactions of others once it was in their way, unless it has caught up before."""
 SYNC_SECONDS = 10.0
 """How long it has to check what brings it up to date."""
+SYNCS, SYNCS_PER_MINUTE = 16, 1
+"""How often it is brought up to date while no name changes, at once and in the long run. Each time moves the state's
+index, which voids the plans that people look at; the largest cluster needs fewer batches."""
 RESTART = "where it runs: odysseyctl doctor; a new one: odysseyctl host join names --role names (docs/names.md)"
 _SILENT = "odyssey-names has not voted"
 Json = Mapping[str, Any]
@@ -50,6 +54,7 @@ class Naming:
         self._settled = self._loop.time() + limits.start_grace
         self._expected = Expected(view, record_sets)
         self._voting: set[str] = set()  # transactions that wait for its vote
+        self._syncs = RateLimiter(SYNCS, SYNCS_PER_MINUTE, 1)  # by the digest of what it should hold
         self._left_out_until = 0.0
         self._why = ""
         self._problems: Sequence[Json] = ()
@@ -170,12 +175,16 @@ class Naming:
             await self._give({key: wanted.get(key) for key in keys[:BATCH]})
 
     async def _give(self, changes: Changes) -> None:
+        if self._syncs.wait(digest := self._expected.digest, self._loop.time()):
+            raise RpcError("failed", "odyssey-names does not keep what it is given")
         record = TxRecord(
             id=f"sync-{NAMES}-{uuid.uuid4().hex[:12]}", seq=0, epoch=self._hub.epoch, revision=0, state="preparing",
             participants={NAMES: {"prepare": None, "stages": {"admit": {"changes": changes}}}}, stages=("admit",),
             deadline=SYNC_SECONDS,
         )  # fmt: skip
         ended = await self._hub.execute(record)
+        if ended.state != "committed":
+            self._syncs.refund(digest)
         if ended.state != "committed" or not ended.finished:
             raise RpcError("failed", f"it is not up to date: {ended.reason or 'it does not confirm'}")
         self._why, self._left_out_until = "", 0.0

@@ -334,6 +334,19 @@ async def test_what_it_has_missed_it_is_given_when_it_is_back(shop: Orchestra, s
     assert {one["state"] for one in (await shop.ask("names.list"))["sets"]} <= {"ok", "changing"}
 
 
+async def test_one_that_keeps_nothing_is_not_given_it_without_end(shop: Orchestra) -> None:
+    participant = shop.members["names"]
+    real = participant.call
+
+    async def forgets(method: str, *rest: Any) -> Json:
+        lies: Mapping[str, Json] = {"standing": {"digest": "0", "problems": []}, "marks": {"marks": {}, "open": []}}
+        return lies.get(method) or await real(method, *rest)
+
+    with patch.object(participant, "call", forgets):
+        await until(lambda: has_alarm(shop, "names"))
+        assert "does not keep" in str(await shop.ask("alarm.list"))
+
+
 @pytest.mark.parametrize("step", ["prepare", "commit"])
 async def test_one_that_hangs_is_done_without(shop: Orchestra, servers: Servers, step: str) -> None:
     participant, thawed = shop.members["names"], asyncio.Event()
