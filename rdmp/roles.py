@@ -15,8 +15,8 @@ class Role:
     Whoever ``joins`` gets its certificate by a token; the others get theirs where the CA is.  Whoever ``participates``
     takes part in transactions.  ``named`` tells who is called after the role, ``one`` of them (``netconf``) or ``many``
     (``controller``, ``controller-2``): nobody else may be called so.  With ``any`` they have names of their own.
-    A daemon ``renews`` its certificate ``itself``, others by a ``command``.  Only the certificate of one that
-    ``serves`` is good at the listening end of TLS: a switch knows no roles, and takes any such for its controller.
+    A daemon ``renews`` its certificate ``itself``, others by a ``command``.  Only one that ``serves`` needs a
+    certificate for the listening end of TLS: a switch knows no roles, and takes any such for its controller.
     """
 
     joins: bool = True

@@ -230,7 +230,8 @@ class CertificateAuthority:
         now = datetime.datetime.now(datetime.UTC)
         if now >= self._certificate.not_valid_after_utc:
             raise CaError(f"the CA's own certificate expired on {self._certificate.not_valid_after_utc:%Y-%m-%d}")
-        serving = [ExtendedKeyUsageOID.SERVER_AUTH] if ROLES[role].serves else []
+        hosts = list(hosts)  # whoever is given names is meant to listen, such as a log server
+        serving = [ExtendedKeyUsageOID.SERVER_AUTH] if ROLES[role].serves or hosts else []
         usages = x509.ExtendedKeyUsage([*serving, ExtendedKeyUsageOID.CLIENT_AUTH])
         try:
             identifier = self._certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
