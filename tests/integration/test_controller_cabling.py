@@ -126,8 +126,8 @@ def answering(*nics: tuple[str, str]) -> Iterator[dict[tuple[str, str], LldpEar]
     """Let NICs of hosts answer as their agents do."""
     ears: dict[tuple[str, str], LldpEar] = {}
 
-    def others(host: str) -> list[Announcement]:
-        return [ear.in_touch for (other, _), ear in ears.items() if other == host and ear.in_touch is not None]
+    def others(host: str) -> list[LldpEar]:
+        return [ear for (other, _), ear in ears.items() if other == host]
 
     for host, name in nics:
         with as_agent(f"{PREFIX}{host}"):
