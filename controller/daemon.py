@@ -4,9 +4,11 @@
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from cryptography import x509
 from prometheus_client import Metric
 
 from controller.answers.metrics import families
@@ -18,7 +20,10 @@ from controller.participant import ControllerParticipant
 from controller.switches.tenure import Tenure, TenureError
 from rdmp import daemon
 from rdmp.certificates import tell_ready
+from rdmp.checkup import Finding
 from rdmp.contexts import Reloading
+from rdmp.enrolment import pki_files
+from rdmp.tls import DAY, WARN_DAYS
 from rdmp.tuning import collect_rarely
 
 _log = logging.getLogger("odyssey-controller")
@@ -26,8 +31,25 @@ _log = logging.getLogger("odyssey-controller")
 
 def main() -> None:
     """Entry point of ``odyssey-controller``."""
-    unusable = (TenureError,)
-    daemon.main("odyssey-controller", "Odyssey's controller of the switches.", Config, run, unusable, (IntentRefused,))
+    description = "Odyssey's controller of the switches."
+    daemon.main("odyssey-controller", description, Config, run, (TenureError,), (IntentRefused,), examine)
+
+
+async def examine(config: Config) -> list[Finding]:
+    """Look at the certificate that only switches see: nobody renews it."""
+    if config.switch_pki_dir is None:
+        return []
+    files, check = config.for_switches(pki_files(config.pki_dir)), "certificate for switches"
+    remedy = 'docs/security.md, "Who can pose as a controller", tells how to make one'
+    try:
+        switch_context(files, config.switch_tls)
+        ends = x509.load_pem_x509_certificate(files.cert.read_bytes()).not_valid_after_utc
+    except (OSError, ValueError) as error:
+        return [Finding("fault", check, f"the files in {config.switch_pki_dir} cannot be used: {error}", remedy)]
+    text, days = f"{files.cert} is good until {ends:%Y-%m-%d}", (ends.timestamp() - time.time()) / DAY
+    if days > max(WARN_DAYS):
+        return [Finding("ok", check, text)]
+    return [Finding("warning" if days > 0 else "fault", check, text, remedy)]
 
 
 async def run(config: Config) -> None:
@@ -51,7 +73,7 @@ async def _serve(config: Config, member: daemon.Member) -> None:
         wait_seconds=config.switch_wait_seconds,
         lldp_seconds=config.lldp_seconds,
     )
-    for_switches = Reloading(member.files, lambda files: switch_context(files, config.switch_tls))
+    for_switches = Reloading(config.for_switches(member.files), lambda files: switch_context(files, config.switch_tls))
     switches = participant.switches
     refuse = switches.admission.refuse
     terminator = Terminator(identity.cluster, for_switches, switches.connected, refuse, member.revoked, switches.in_use)

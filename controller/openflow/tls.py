@@ -29,7 +29,9 @@ REASONS = {
     "HTTP_REQUEST": _PLAIN,
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": f"it shows no certificate; {_ISSUE}",
     "CERTIFICATE_VERIFY_FAILED": f"its certificate is of another CA; {_ISSUE}",
-    "TLSV1_ALERT_UNKNOWN_CA": "it does not trust the controller's CA; give it ca.pem, too",
+    "TLSV1_ALERT_UNKNOWN_CA": (
+        "it does not trust the controller's CA; give it ca.pem, too, or the cert.pem of switch_pki_dir"
+    ),
 }
 """What OpenSSL calls the faults of a switch that is set up wrongly, in words."""
 

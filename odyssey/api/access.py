@@ -34,7 +34,7 @@ _REMAINS = {
     "orchestrator": f"members still obey it, and it keeps the login of the store; {_STOLEN}",
 }
 """What a revocation does not take from a role."""
-_POSING = "switches would take its key for a controller's: if it was stolen, replace the CA (docs/security.md)"
+_POSING = "if its key was stolen, switches that trust this CA take it for a controller's (docs/security.md)"
 _REMAINS |= {role: f"{_REMAINS[role]}; {_POSING}" for role in ("agent", "netconf", "names", "web")}
 
 

@@ -8,15 +8,19 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from controller.config import Config
+from controller.daemon import examine
 from controller.openflow.channel import OpenFlowChannel
 from controller.openflow.terminator import Terminator
 from controller.openflow.tls import switch_context
 from tests.imports import ROOT
 from tests.integration.controller_support import PREFIX, OpenVSwitch, Pki, inside
+from tests.waiting import until
 
 DOCUMENT = ROOT / "docs/hardware.md"
 
@@ -77,3 +81,31 @@ async def test_the_documented_lines_bring_a_new_switch_to_the_controller(switch:
         assert switch.vsctl("get-fail-mode", "odyssey").strip() == "secure"
     finally:
         await terminator.stop()
+
+
+async def test_a_switch_that_trusts_only_its_controller_obeys_no_agent(switch: OpenVSwitch, tmp_path: Path) -> None:
+    pki, heard = Pki(tmp_path / "pki"), list[str]()
+    own = pki.issue("controller", "controller")
+    config = Config(orchestrators=(), pki_dir=own.ca.parent, switch_pki_dir=tmp_path)
+    assert [one.result for one in await examine(config)] == ["fault"]
+    line = re.search(r"^openssl req .*", (ROOT / "docs/security.md").read_text(encoding="utf-8"), re.MULTILINE)
+    assert line is not None
+    await asyncio.to_thread(subprocess.run, ["sh", "-c", line[0]], check=True, cwd=tmp_path, capture_output=True)
+    assert [one.result for one in await examine(config)] == ["ok"]
+
+    async def connected(name: str, _channel: OpenFlowChannel) -> None:
+        heard.append(name)
+
+    switch.vsctl("add-br", "new", "--", "set", "bridge", "new", "datapath_type=netdev", "protocols=OpenFlow13")
+    usual, thief = pki.issue("switch", "sw1"), pki.issue("agent", "h1")
+    pinned = replace(usual, ca=tmp_path / "cert.pem")
+    turns = (usual, thief, "sw1"), (pinned, thief, "does not trust"), (pinned, config.for_switches(own), "sw1")
+    for trust, files, expected in turns:
+        terminator = Terminator("lab", switch_context(files, "1.2"), connected, lambda _, why, __: heard.append(why))
+        try:
+            switch.set_controller(trust, await terminator.start("0.0.0.0", 0))
+            await until(lambda: heard)
+        finally:
+            await terminator.stop()
+        assert expected in heard[0]
+        heard.clear()
