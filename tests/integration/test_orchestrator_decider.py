@@ -261,10 +261,10 @@ async def test_only_what_hosts_lack_is_told_as_a_lack_of_room(
 
 
 async def test_the_order_of_starts_outlives_a_first_apply_that_failed(world: World) -> None:
-    on_db, on_app = ({"dependsOn": {name: opening(80)}} for name in ("db", "app"))
+    app, lb = network(2, dependsOn={"db": opening(80)}), network(3, dependsOn={"app": opening(80)})
     await world.call("setInventory", "inventory", {"document": inventory(3)})
     world.runner.fate, world.runner.refuses = lambda title: "aborted" if "shop-app-" in title else "done", True
-    shop = platform({"db": network(1), "app": network(2, **on_db), "lb": network(3, **on_app)})
+    shop = platform({"db": network(1), "app": app, "lb": lb})
     assert (await world.call("addPlatform", "first", {"document": shop}))["state"] == "failed"
     for _ in range(3):
         await world.decide()
