@@ -160,8 +160,12 @@ class Keeper:
         return [idle_keys(self.server.view, name)] if await self.server.has_idle_keys(zone) else []
 
     async def _rectify(self, name: str, zone: Zone, foreign: set[Key]) -> list[Problem]:
-        """Once for each change of the foreign sets; one that is refused is told, and tried at each reading."""
-        if foreign != self._rectified.get(name, set()):
+        """Once for each change of the foreign sets; one that is refused is told, and tried at each reading.
+
+        A zone that is not narrow is rectified at each reading: its order is void when its NSEC3 parameters change, and
+        PowerDNS goes by the old ones for up to a minute.
+        """
+        if foreign != self._rectified.get(name, set()) or (zone.signed and not await self.server.is_narrow(zone)):
             try:
                 await self.server.rectify(zone)
             except Unacceptable as error:

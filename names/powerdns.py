@@ -61,9 +61,15 @@ class PowerDns:
 
     async def is_presigned(self, zone: Zone) -> bool:
         """Whether it leaves the signing to others. It calls such a zone signed, also if nobody does that."""
+        return await self._is_set(zone, "PRESIGNED")
 
+    async def is_narrow(self, zone: Zone) -> bool:
+        """Whether it makes each denial for its question, as `names setup` has it; else it needs the names in order."""
+        return await self._is_set(zone, "NSEC3NARROW")
+
+    async def _is_set(self, zone: Zone, kind: str) -> bool:
         def parse(settings: Any) -> bool:
-            return any(one["kind"] == "PRESIGNED" and "1" in one["metadata"] for one in settings)
+            return any(one["kind"] == kind and "1" in one["metadata"] for one in settings)
 
         return await self._call("GET", f"/{zone.id}/metadata", None, parse)
 
@@ -82,7 +88,7 @@ class PowerDns:
         await self._call("PATCH", f"/{zone.id}", {"rrsets": rrsets}, bool)
 
     async def rectify(self, zone: Zone) -> None:
-        """Have it note the names that have only others below them. `write` does so too, pdnsutil does not."""
+        """Have it order the names, and note those with only others below them. `write` does so too, pdnsutil not."""
         await self._call("PUT", f"/{zone.id}/rectify", None, bool)
 
     def _rrset(self, wanted: RecordSet | None) -> Mapping[str, Any]:

@@ -139,6 +139,21 @@ async def test_the_name_above_a_foreign_record_is_not_denied(servers: Servers, k
     await until(lambda: servers.client.explain(SOURCE, f"floor1.{ZONE}.", "A", None)["rcode"] == "NOERROR")
 
 
+async def test_denials_go_on_when_the_zone_gets_another_way_to_prove_them(servers: Servers, keeping: Keeping) -> None:
+    def proof() -> str:
+        answer = servers.client.ask(SOURCE, f"nobody.{ZONE}.", "A").message
+        return "".join(map(str, answer.authority)) if answer.rcode() == Rcode.NXDOMAIN else ""
+
+    await keeping.give(sets(one="10.0.0.1"))
+    assert "NSEC3 1 0 0 - " in proof()
+    ways = {("set-nsec3", ZONE, "1 0 0 ab"): "NSEC3 1 0 0 ab ", ("unset-nsec3", ZONE): f"NSEC ns.{ZONE}"}
+    for words, record in ways.items():
+        servers.pdnsutil(*words)
+        servers.stop("pdns-inside")  # else it takes up to a minute to notice
+        servers.start("pdns-inside")
+        await until(lambda record=record: record in proof(), evidence=proof)  # type: ignore[misc]
+
+
 async def test_a_delegation_that_hides_our_names_is_told(servers: Servers, keeping: Keeping) -> None:
     await keeping.give({f"inside app.shop.{ZONE}. A": {"values": ["10.0.0.1"]}})
     for name, kind in (("hop", "NS"), ("app.shop", "DNAME"), ("shop", "NS")):
