@@ -4,9 +4,10 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Mapping, Sequence
 
-from names.client import SOURCE, Client, NoAnswer, view_of
+from names.client import SOURCE, Client, NoAnswer, of_tls, view_of
 from names.zones import SETUP, ZONES, Json, Problem
 
 RESTART = "on the name server: odysseyctl doctor; systemctl restart dnsdist@odyssey"
@@ -37,13 +38,17 @@ class Front:
 
     def _look(self, zones: Sequence[str]) -> Sequence[Problem]:
         try:
-            unserved = [zone for zone in zones if view_of(self._client.ask(SOURCE, zone, "SOA").message) != "inside"]
+            replies = {zone: self._client.ask(SOURCE, zone, "SOA") for zone in zones}
         except NoAnswer as error:
             return [Problem(str(error), RESTART)]
         remedy = f"{SETUP}, with --zone and --reverse as the inventory has them"
-        if unserved:
+        if unserved := [zone for zone, reply in replies.items() if view_of(reply.message) != "inside"]:
             return [Problem(f"dnsdist does not answer for {', '.join(unserved)}", remedy)]
-        return self._of_resolvers() if zones else []
+        if not zones:
+            return []
+        tls = of_tls(replies[zones[0]], time.time())
+        ended = Problem(f"DNS over TLS is refused by clients: {tls.text}", f"{tls.remedy}; then, {SETUP}")
+        return [*self._of_resolvers(), *([ended] if tls.result == "fault" else [])]
 
     def _of_resolvers(self) -> Sequence[Problem]:
         """There may be none, or such as never had a way to the root. dnsdist gives up those that fail `localhost`."""

@@ -154,6 +154,15 @@ async def test_denials_go_on_when_the_zone_gets_another_way_to_prove_them(server
         await until(lambda record=record: record in proof(), evidence=proof)  # type: ignore[misc]
 
 
+async def test_a_certificate_that_has_ended_is_told(keeping: Keeping) -> None:
+    async def is_told() -> bool:
+        return "DNS over TLS is refused" in str(await keeping.ask("standing"))
+
+    with patch("names.front.time") as clock:
+        clock.time.return_value = time.time() + 11 * 365 * 86400
+        await until(is_told)
+
+
 async def test_a_delegation_that_hides_our_names_is_told(servers: Servers, keeping: Keeping) -> None:
     await keeping.give({f"inside app.shop.{ZONE}. A": {"values": ["10.0.0.1"]}})
     for name, kind in (("hop", "NS"), ("app.shop", "DNAME"), ("shop", "NS")):
