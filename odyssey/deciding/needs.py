@@ -57,17 +57,12 @@ def missing(outlook: Outlook, network: Network) -> str | None:
 def unstarted(outlook: Outlook, network: Network) -> str | None:
     """Why a network does not get its first node yet, as after an apply that failed; None if nothing comes before it.
 
-    No repair waits so, nor anybody for a network that has no room.
+    No repair or wake waits so, nor anybody for a network that has no room.
     """
     state = outlook.state
-
-    def is_bare(key: str) -> bool:
-        lost = (node.key == key for node in state.fenced.values())
-        return not (state.nodes_of(key) or state.networks[key].homes or any(lost))
-
-    for key in sorted(network.ordered) if is_bare(network.key) else ():
-        wanted = key.startswith(f"{network.platform}/") and key in state.networks and state.networks[key].count
-        if wanted and is_bare(key) and f"{key}/{state.rollout(key).wanted}" not in outlook.refused:
+    for key in sorted(network.ordered & outlook.new) if network.key in outlook.new else ():
+        wanted = key.startswith(f"{network.platform}/") and state.networks[key].count
+        if wanted and f"{key}/{state.rollout(key).wanted}" not in outlook.refused:
             return f"no node of {key} has started yet, which it needs"
     return None
 

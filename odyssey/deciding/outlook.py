@@ -89,6 +89,8 @@ class Outlook:
     """What is reserved, but not against what is urgent."""
     stepped: float = 0.0
     """Seconds by which the clock of the machine is ahead of `now`, because it was set."""
+    new: frozenset[str] = frozenset()
+    """Networks that came while this odysseyd leads, and have never had a node."""
 
     @property
     def date(self) -> float:

@@ -93,6 +93,7 @@ class Decider:
         self._needs: Mapping[str, Need] = {}
         self._thawed = self._is_frozen = False
         self._condemned: set[str] = set()
+        self._ran = set(view.state().networks)  # have had a node; of those that stand already it cannot be told
         self._outlook: Outlook | None = None
         self._rests: dict[str, float] = {}
         self._took = self._singly = 0.0
@@ -199,6 +200,7 @@ class Decider:
         unkept = frozenset(name for name in unseen if state.nodes[name].host in answers)
         self._engine.ill = {name: one.reason or "not healthy" for name, one in seen.items() if one.healthy is False}
         self._condemned &= state.nodes.keys()
+        self._ran = {key for key in state.networks if key in self._ran or state.nodes_of(key)}
         if self._outlook is not None and _uses(self._outlook.state) != _uses(state):
             self._refused.clear()  # there may be room now
         self._refused = _recent(self._refused, state, now - REFUSED_SECONDS)
@@ -213,6 +215,7 @@ class Decider:
             held={key: self._held.get(key, self._began) for key in state.networks}, switching=self._hosts.switching,
             busy=frozenset(filter(answers.get, answers)) | self._hosts.awaited(), revived=revived, unkept=unkept,
             unwarned=self._unwarned(state, seen, now), lent=lent, stepped=time.time() - self._now(),
+            new=frozenset(state.networks.keys() - self._ran),
         )  # fmt: skip
 
     def _unwarned(self, state: Snapshot, seen: Mapping[str, NodeSeen], now: float) -> dict[str, float]:

@@ -13,7 +13,7 @@ import pytest
 from odyssey.deciding import decide, joining
 from odyssey.model.ipam import AddressPool
 from odyssey.orchestrator.steps import _tried
-from odyssey.planning.goals import WithdrawGoal
+from odyssey.planning.goals import RetireGoal, WithdrawGoal
 from rdmp.participant_core import INTERRUPTED
 from tests.integration import engine_world
 from tests.integration.engine_world import STATEFUL, Json, World
@@ -275,3 +275,21 @@ async def test_the_order_of_starts_outlives_a_first_apply_that_failed(world: Wor
     for _ in range(3):
         await world.decide()
     assert sorted(world.hosts()) == ["shop-app-1", "shop-db-1", "shop-lb-1"]
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+async def test_a_network_that_has_run_comes_back_although_what_it_needs_does_not(world: World, restarted: bool) -> None:
+    """Between an ill node and its successor a network may have none, as one that sleeps has."""
+    await world.apply(platform({"mail": network(1), "web": network(2, dependsOn={"mail": opening(80)})}))
+    await world.decide()
+    world.runner.refuses = True
+    for name in ("mail", "web"):
+        await world.engine.pursue(WithdrawGoal("shop", name, (f"shop-{name}-1",), "ill", ill=True), "ill", "test")
+        await world.engine.pursue(RetireGoal("shop", name, (f"shop-{name}-1",), "ill"), "ill", "test")
+    assert not world.hosts()
+    if restarted:
+        world.be_patient()
+    world.runner.fate = lambda title: "aborted" if "shop-mail-" in title else "done"
+    for _ in range(3):
+        await world.decide()
+    assert list(world.hosts()) == ["shop-web-1"], world.decider.waits
