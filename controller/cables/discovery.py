@@ -126,7 +126,7 @@ class Discovery:
         packets = list(itertools.product(sorted(hosts), [beacon(inventory)]))
         for port in inventory.ports(name):
             at = SwitchPort(name, port)
-            overload, answered = not is_filled or at in self.ports.doubted, self.liveness.hears(at)
+            overload, answered = not is_filled or at in self.ports.doubted, self.liveness.is_answered(at)
             frame = functools.partial(self._signer.frame, inventory.mac, channel.datapath_id, port, now)
             for size in (full, 0):
                 packets.append((port, frame(size, overload=overload, answered=answered, beacon=port in hosts)))

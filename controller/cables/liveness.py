@@ -67,6 +67,10 @@ class Liveness:
         """Tell whether something arrived at a port since its cable has a carrier, and it is not dead since."""
         return (ear := self._ears.get(port)) is not None and ear.at > NEVER and not ear.dead
 
+    def is_answered(self, port: SwitchPort) -> bool:
+        """Tell whether a port still hears; also a silence that proves nothing ends that."""
+        return self.hears(port) and self._ears[port].silent < LIMIT
+
     def strangers(self, inventory: Inventory, switch: str, down: Set[SwitchPort]) -> frozenset[SwitchPort]:
         """Return the ports of a switch that never heard anything by a trunk whose far end hears them."""
         trunks = inventory.trunks(switch).items()

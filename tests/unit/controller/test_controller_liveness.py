@@ -101,6 +101,16 @@ def test_where_all_are_silent_nothing_is_proved(mute: frozenset[SwitchPort], why
     assert cables.rounds(1, ports("sw1:1")) == NONE, "what was missed meanwhile does not count"
 
 
+def test_a_host_is_not_told_that_a_silent_port_hears_it() -> None:
+    """Its NIC that loses beacons would rely on that one, and its answer is the only proof against it."""
+    cables, both = Cables(), ports("sw1:1", "sw2:1")
+    cables.rounds(LIMIT - 1, both)
+    assert all(map(cables.live.is_answered, both))
+    assert cables.rounds(1, both) == NONE and not any(map(cables.live.is_answered, both))
+    cables.rounds(1)
+    assert all(map(cables.live.is_answered, both))
+
+
 def test_what_was_never_sent_is_not_missed() -> None:
     cables = Cables()
     for _ in range(20):  # sw1 is not connected: only sw2 speaks
