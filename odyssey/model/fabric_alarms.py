@@ -225,7 +225,9 @@ def filtered(sight: Sight) -> Iterator[Alarm]:
         ends = (one for one in sight.ports_of(host) if one.get("nic") and one["switch"] in sight.switches)
         at, nics = {one["nic"]: port_subject(one["switch"], one["port"]) for one in ends}, part(told, "nics")
         lost = sorted(nic for nic in at if nics.get(nic, {}).get("beaconsLost"))
-        used = [nic for nic in lost if at[nic] not in dead and nics[nic].get("carrier")]
+        plugged = [nic for nic in at if nics.get(nic, {}).get("carrier")]
+        ways = [nic for nic in plugged if at[nic] not in dead] or plugged  # the last way is never shut
+        used = [nic for nic in lost if nic in ways]
         if not (lost := [nic for nic in lost if nic in used or at[nic] in dead]):
             continue
         nodes = len(sight.nodes_on(host)) if used else 0

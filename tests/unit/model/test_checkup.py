@@ -93,6 +93,16 @@ def test_a_port_that_is_shut_for_a_filter_blames_no_cable() -> None:
     assert "IP packets do not: it is not used while there is another way" in told(seen)
 
 
+def test_a_nic_with_a_filter_is_critical_as_the_last_way() -> None:
+    """Its cable seems dead, but its port stays open."""
+    seen, unused = cluster({"beaconsLost": True}), cluster({"beaconsLost": True}, fabric=samples.report())
+    dead = {"at": "sw2:2", "state": "dead", "expected": "host h2 eth1", "heard": None, "text": "dead"}
+    unused.fabric["switches"]["sw1"]["maintenance"] = True  # type: ignore[index]
+    for one, severity in ((seen, "major"), (unused, "critical")):
+        alarms = alarms_of(replace(one, cables=[*one.cables, dead]))
+        assert [alarm.severity for alarm in alarms if alarm.subject == "nic/h2:eth1"] == [severity]
+
+
 def test_a_cable_that_hears_nothing_is_a_fault_unless_its_switch_is_away() -> None:
     assert "disable-fw-lldp" in told(cluster(cable="silent"))
     away, *untried = wrong(cluster(cable="silent", fabric=samples.report(away=["sw2"])))
