@@ -20,6 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from controller.cables.closing import LAST_PAUSE
 from lab import Lab
 from lab.demo.load import Load
 from lab.demo.observe import WORKLOAD
@@ -206,11 +207,15 @@ class _Run:
             ))  # fmt: skip
         if chance.random() < 0.25 and (node := await self._node()) is not None:
             return chance.choice((faults.NodeFrozen, faults.NodeKilled))(lab, *node)
-        return chance.choice((
-            SwitchOff(lab, lab.settings.switches[cable]), HostOff(lab, chance.choice(self._victims)),
-            faults.CablePulled(lab, host, cable), faults.CableDeaf(lab, host, cable, from_host=chance.random() < 0.5),
-            faults.NicFiltered(lab, host, cable),
+        pulled = faults.CablePulled(lab, host, cable)
+        fault = chance.choice((
+            SwitchOff(lab, lab.settings.switches[cable]), HostOff(lab, chance.choice(self._victims)), pulled,
+            faults.CableDeaf(lab, host, cable, from_host=chance.random() < 0.5), faults.NicFiltered(lab, host, cable),
         ))  # fmt: skip
+        # A port that was shut lately stays so for minutes the next time, which is meant, and longer than RECOVERY.
+        lately = (one.fault for one in self._costly if time.time() - one.mended < LAST_PAUSE)
+        shut = any(isinstance(one, faults.CableDeaf) and one.name.startswith(pulled.name) for one in lately)
+        return pulled if shut and isinstance(fault, faults.CableDeaf) else fault
 
     async def _node(self) -> tuple[str, int] | None:
         """The name and the program of a node behind the service address; None while an engine does not tell."""
