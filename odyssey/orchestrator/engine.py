@@ -419,6 +419,9 @@ class Engine:
             await self._commons.wait(work, planned.locks, end)
 
     async def _steps(self, work: Work, planned: Plan, first: int = 1) -> End:
+        for step in planned.steps:  # once a switch is left, the controller opens the dead cables beside it
+            if isinstance(step, QuietStep) and (why := await self._runner.last_way(step)) is not None:
+                return End("failed", {"code": "not_quiet", "message": f"{step.switch}: {why}"})
         for number, step in enumerate(planned.steps, first):
             if not await self._commons.allow(work, planned, step):
                 return OUTDATED
