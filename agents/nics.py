@@ -198,7 +198,7 @@ class LldpEar:
             self._warned = True
 
     def _answer(self, announcement: lldp.Announcement) -> None:
-        """A port that gets no answer is shut. A filter that drops the beacon alone does so on every NIC."""
+        """A port that gets no answer is shut. Only where another NIC carries: a filter may drop the beacon alone."""
         others = list(self._others())
         is_lost = announcement.beacon and self._beacons is not None and self._beacons.lost
         if is_lost and any(ear.carries() for ear in others):

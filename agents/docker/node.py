@@ -34,7 +34,7 @@ from agents.docker.containers import (
 from agents.docker.engine import DockerEngine, DockerError, require_whole
 from agents.docker.idle import idling
 from agents.docker.image import busybox
-from agents.docker.processes import has_another
+from agents.docker.processes import binds_another
 from agents.docker.sandboxes import Sandboxes
 from agents.docker.tmpfs import set_modes
 from agents.docker.volumes import Volumes, declared_volumes, is_nameless, require_modest
@@ -109,7 +109,7 @@ class NodeContainers:
             return False
         if (known := self._moved.get(node)) is None or known[0] != last.pid:
             folder = self._files.run_folder(node)
-            known = last.pid, await asyncio.to_thread(has_another, last.pid, last.id, RUN_IN_CONTAINER, folder)
+            known = last.pid, await asyncio.to_thread(binds_another, last.pid, last.id, RUN_IN_CONTAINER, folder)
             self._moved[node] = known
         return known[1]
 

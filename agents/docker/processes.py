@@ -81,7 +81,7 @@ def _piles_up(path: Path) -> bool:
     return False
 
 
-def has_another(pid: int, container: str, target: str, folder: Path) -> bool:
+def binds_another(pid: int, container: str, target: str, folder: Path) -> bool:
     """Whether a container has something else than `folder` bound at `target`; False where that cannot be told.
 
     The tables of mounts tell it. A look into the container could be led astray by links, or hang on NFS.
