@@ -3,12 +3,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.integration.agent_support import HOST, Agent, DockerHost, docker_host, inside, running_agent
+from tests.waiting import until
 
 
 @pytest.fixture(scope="module")
@@ -25,3 +27,13 @@ async def agent(host: DockerHost, tmp_path: Path) -> AsyncIterator[Agent]:
                 yield made
         finally:
             host.clear()
+
+
+@pytest.fixture
+async def watching(agent: Agent) -> AsyncIterator[Agent]:
+    """An agent that listens on the host's NICs."""
+    working = asyncio.create_task(agent.driver.background())
+    await until(lambda: len(agent.driver._nics._ears) == 2)
+    yield agent
+    working.cancel()
+    await asyncio.wait([working])

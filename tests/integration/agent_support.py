@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import ctypes
 import io
@@ -20,6 +21,7 @@ from typing import Any
 import docker
 import pytest
 
+import schemas
 from agents.docker.containers import Owner
 from agents.docker.driver import DockerDriver
 from agents.docker.engine import DockerEngine
@@ -28,6 +30,7 @@ from agents.secrets import Secrets
 from agents.vault import Vault
 from rdmp.enrolment import pki_files
 from rdmp.participant import Effect, Transaction, fold
+from tests.waiting import PATIENCE
 
 HOST = f"agt-{os.getpid()}-h1"  # network namespaces; two test runs on one machine must not meet
 WIRE = f"agt-{os.getpid()}-net"
@@ -390,3 +393,17 @@ async def running_agent(
         yield agent
     finally:
         await agent.driver.close()
+
+
+async def heard(agent: Agent, nic: str = "eth0") -> dict[str, Any]:
+    observed = json.loads(json.dumps(await agent.participant.observe()))
+    assert observed["docker"]["disk"]["size"]
+    assert schemas.validate("agent-observation", observed) == ()
+    found: dict[str, Any] = observed["nics"][nic]
+    return found
+
+
+async def until_heard(agent: Agent, holds: Any) -> None:
+    async with asyncio.timeout(PATIENCE):
+        while not holds(await heard(agent)):
+            await asyncio.sleep(0.02)
