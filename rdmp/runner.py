@@ -212,9 +212,14 @@ class ParticipantRunner:
             return await self._tell_journal(tuple(params.get("without", ())), progress)
         if method == "vitals":
             disk = {**room(self._journal.path.parent), "stalled": self._journal.file.stalled}
-            return {"disk": disk, "release": __version__, "time": time.time(), "orchestrators": len(self._links)}
+            links = {"orchestrators": len(self._links), "leaders": self._leaders()}
+            return {"disk": disk, "release": __version__, "time": time.time(), **links}
         tx = params["tx"]
         return {"journal": self._core.status(tx), "participant": await self._participant.status(tx)}
+
+    def _leaders(self) -> list[str]:
+        """Return the addresses of those that have welcomed it and still answer; a standby welcomes nobody."""
+        return [str(link.endpoint) for link in self._links if link.session and not link.session.overdue]
 
     async def _tell_journal(self, without: tuple[str, ...], progress: ProgressSender) -> Json:
         """Tell one moment of the journal (schema ``journal``) in pieces: it may be larger than a message."""
@@ -226,8 +231,7 @@ class ParticipantRunner:
         documents = {key: value for key, value in state.items() if not key.startswith(without)}
         text = json.dumps({
             "epoch": self.epoch(), "documents": documents, "transactions": entries,
-            "revoked": list(self.revoked.known.values()),
-            "leaders": [str(link.endpoint) for link in self._links if link.session and not link.session.overdue],
+            "revoked": list(self.revoked.known.values()), "leaders": self._leaders(),
         })  # fmt: skip
         for start in range(0, len(text), _PIECE):
             await progress({"text": text[start : start + _PIECE]})

@@ -12,11 +12,11 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
 
-from odyssey.model import fabric_alarms, machine_alarms, place_alarms
+from odyssey.model import fabric_alarms, leader_alarms, machine_alarms, place_alarms
 from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.journal_alarms import dead_containers, is_unkept, journals
-from odyssey.model.naming import full_key, is_controller, network_document, revision_document
+from odyssey.model.naming import full_key, network_document, revision_document
 from odyssey.model.revisions import BY_HAND, DONE, FAILED, PAUSED, in_short, way_out
 from odyssey.model.sight import (
     FAILED_BEFORE,
@@ -39,7 +39,6 @@ from odyssey.model.sight import (
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from odyssey.model.transaction_alarms import given_up, transactions
 from rdmp.checkup import FULL_DISK, FULL_INODES, LOW_DISK, LOW_INODES, MEND_DISK, STALLED_SECONDS
-from rdmp.roles import reserved_role
 from rdmp.texts import OUT_OF_ORDER, named, plural
 from rdmp.tls import Certificate, Identity
 
@@ -52,10 +51,10 @@ Source = Callable[[Sight], Iterable[Alarm]]
 def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
     """Everything that is wrong, with odysseyd's `own`, worst first; what follows from another is counted there."""
     sources: tuple[Source, ...] = (
-        _fenced, _twins, fabric_alarms.controllers, place_alarms.places, fabric_alarms.switches, _frozen, _hosts,
-        _drains, _networks, _rollouts, journals, fabric_alarms.filtered, fabric_alarms.cables, fabric_alarms.ports,
-        fabric_alarms.borders, transactions, fabric_alarms.netconf, _certificates, _disks, machine_alarms.hypervisors,
-        _left_open, fabric_alarms.stranded, dead_containers,
+        leader_alarms.fenced, leader_alarms.other_leaders, _twins, fabric_alarms.controllers, place_alarms.places,
+        fabric_alarms.switches, _frozen, _hosts, _drains, _networks, _rollouts, journals, fabric_alarms.filtered,
+        fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders, transactions, fabric_alarms.netconf,
+        _certificates, _disks, machine_alarms.hypervisors, _left_open, fabric_alarms.stranded, dead_containers,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}
@@ -85,28 +84,6 @@ def _needed_elsewhere(sight: Sight, platform: str) -> Iterator[Alarm]:
 
 
 # Who obeys odysseyd
-
-
-def _fenced(sight: Sight) -> Iterator[Alarm]:
-    """Participants that have obeyed a newer leader: most likely this store is not the one that they were led with."""
-    names = sorted(name for name in sight.fenced if f"{reserved_role(name) or 'agent'}/{name}" not in sight.revoked)
-    if not names:
-        return
-    epoch = max(sight.fenced[name] for name in names)
-    refuse = f"{named(names)} refuse{'s' if len(names) == 1 else ''} odysseyd"
-    seen = f"epoch {epoch} was seen, and its store has epoch {sight.epoch}"
-    if epoch <= sight.epoch:
-        seen = "transactions were seen that its store lacks"
-    remedy = "odysseyctl store doubt, then store compare and store settle (docs/backup.md)"
-    held_up = [one["id"] for one in sight.transactions if one["awaited"] and set(one["awaited"]) <= set(names)]
-    subjects = [reserved_role(name) or f"host/{name}" for name in names]
-    if lost := not sight.connected or any(map(is_controller, names)):
-        text = f"{refuse}: {seen}: it is new or an older copy; all goes on as it is, and nothing can be changed"
-    else:
-        text = f"{refuse}: {seen}"
-        remedy = f"if an agent was in another cluster before, move its state_dir away and restart it; else {remedy}"
-    severity = Severity.CRITICAL if lost else Severity.MAJOR
-    yield Alarm(severity, "store", text, remedy, affects=(*subjects, *(f"tx/{tx}" for tx in held_up)))
 
 
 def _twins(sight: Sight) -> Iterator[Alarm]:

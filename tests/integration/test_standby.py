@@ -275,11 +275,18 @@ async def test_members_with_a_leader_on_another_store_are_not_settled(site: Site
     await site.o1.start("leader")
     await asyncio.gather(*map(site.join, site.members))
     await site.o1.serve("setInventory", "inventory", document=INVENTORY)
+
+    async def told() -> list[str]:
+        return [one["text"] for one in (await site.o1.ask("alarm.list"))["alarms"] if one["subject"] == "orchestrators"]
+
+    assert not await told()
     site.o2.url = database.fresh()
     await site.o2.start("leader")
     await site.o2.shows(lambda status: status["restored"] and len(status["peers"]) > len(site.members))
     with pytest.raises(RpcError, match="has several leaders"):
         await site.o2.ask("store.settle")
+    (text,) = await told()
+    assert "have several leaders" in text and all(str(one) in text for one in servers(site.servers))
 
 
 async def test_one_host_cannot_end_a_leader_whose_database_is_away(site: Site, database: PostgreSQL) -> None:
