@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Annotated
 
 from controller.openflow.tls import VERSIONS
-from rdmp.defaults import default_folder
+from rdmp.defaults import OPENFLOW_PKI, default_folder
+from rdmp.keys import CERTIFICATE_FILE, KEY_FILE
 from rdmp.settings import Address, MemberSettings, one_of
 from rdmp.tls import TlsFiles
 
@@ -25,13 +26,15 @@ class Config(MemberSettings):
     pki_dir: Path = DEFAULT_PKI
     openflow_listen: Address = ("0.0.0.0", 6653)
     switch_tls: Annotated[str, one_of(*VERSIONS)] = "1.2"
-    switch_pki_dir: Path | None = None
     allow_absent_switches: bool = False
     switch_wait_seconds: float = 5.0
     verify_seconds: float = 30.0
     lldp_seconds: float = 1.0
 
     def for_switches(self, own: TlsFiles) -> TlsFiles:
-        """What it listens with. A switch knows no roles: if it trusts the cluster's CA, it obeys any daemon's key."""
-        folder = self.switch_pki_dir
-        return own if folder is None else replace(own, cert=folder / "cert.pem", key=folder / "key.pem")
+        """What it listens with: key and certificate of the folder `openflow` beside `pki_dir`, or without one `own`.
+
+        A switch knows no roles: if it trusts the cluster's CA, it obeys any daemon's key.
+        """
+        folder = self.pki_dir.parent / OPENFLOW_PKI.name
+        return replace(own, cert=folder / CERTIFICATE_FILE, key=folder / KEY_FILE) if folder.exists() else own

@@ -37,15 +37,17 @@ def main() -> None:
 
 async def examine(config: Config) -> list[Finding]:
     """Look at the certificate that only switches see: nobody renews it."""
-    if config.switch_pki_dir is None:
-        return []
-    files, check = config.for_switches(pki_files(config.pki_dir)), "certificate for switches"
-    remedy = 'docs/security.md, "Who can pose as a controller", tells how to make one'
+    own = pki_files(config.pki_dir)
+    files, check = config.for_switches(own), "certificate for switches"
+    remedy = 'copy that of another controller, or make one: docs/security.md, "Who can pose as a controller"'
+    if files == own:
+        text = "it has no certificate that only switches trust; a switch that obeys it obeys the key of any daemon"
+        return [Finding("warning", check, text, remedy)]
     try:
         switch_context(files, config.switch_tls)
         ends = x509.load_pem_x509_certificate(files.cert.read_bytes()).not_valid_after_utc
     except (OSError, ValueError) as error:
-        return [Finding("fault", check, f"the files in {config.switch_pki_dir} cannot be used: {error}", remedy)]
+        return [Finding("fault", check, f"the files in {files.cert.parent} cannot be used: {error}", remedy)]
     text, days = f"{files.cert} is good until {ends:%Y-%m-%d}", (ends.timestamp() - time.time()) / DAY
     if days > max(WARN_DAYS):
         return [Finding("ok", check, text)]

@@ -9,6 +9,8 @@ TOKEN_VARIABLE = "ODYSSEY_TOKEN"
 """Environment variable with the token."""
 ENROL_PORT = 7421
 SYSTEM_FOLDER = Path("/etc/odyssey/pki")
+OPENFLOW_PKI = SYSTEM_FOLDER / "openflow"
+"""What all controllers of a cluster show to switches. It is not of the cluster's CA."""
 
 
 def default_folder(role: str) -> Path:

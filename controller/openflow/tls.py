@@ -6,6 +6,7 @@ from __future__ import annotations
 import ssl
 import warnings
 
+from rdmp.defaults import OPENFLOW_PKI
 from rdmp.tls import TlsFiles
 
 VERSIONS = {
@@ -30,7 +31,8 @@ REASONS = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": f"it shows no certificate; {_ISSUE}",
     "CERTIFICATE_VERIFY_FAILED": f"its certificate is of another CA; {_ISSUE}",
     "TLSV1_ALERT_UNKNOWN_CA": (
-        "it does not trust the controller's CA; give it ca.pem, too, or the cert.pem of switch_pki_dir"
+        f"it does not trust the controller; every controller needs the same {OPENFLOW_PKI}, and the switch its "
+        "cert.pem, or ca.pem where none has that folder"
     ),
 }
 """What OpenSSL calls the faults of a switch that is set up wrongly, in words."""

@@ -35,12 +35,12 @@ from odyssey.machine.daemons import (
 )
 from odyssey.machine.examination import of_connection
 from odyssey.machine.record import Record
-from odyssey.security.ca import CA_CERTIFICATE_FILE, CaError, CertificateAuthority
+from odyssey.security.ca import CA_CERTIFICATE_FILE, CaError, CertificateAuthority, for_switches
 from rdmp import keys
-from rdmp.defaults import ENROL_PORT
+from rdmp.defaults import ENROL_PORT, OPENFLOW_PKI
 from rdmp.endpoints import Endpoint
 from rdmp.enrolment import pki_files
-from rdmp.files import PUBLIC_FILE, make_private_directory, write_together
+from rdmp.files import PRIVATE_FILE, PUBLIC_FILE, make_private_directory, write_together
 from rdmp.process import CONNECTED, FolderHeldError, only_one, read_toml
 from rdmp.tls import Identity
 
@@ -156,6 +156,9 @@ class FirstMachine:
     def write(self, authority: CertificateAuthority | None) -> None:
         """Write all files."""
         answers, record = self._answers, self._record
+        # The switches of a cluster that is there already would refuse a controller with another certificate.
+        if not (record.written or STORE.exists() or ORCHESTRATOR.config.exists()):
+            self._certify_controllers()
         for daemon in (ORCHESTRATOR, *self.members):
             make_folders(daemon)
         record.unfinished = True
@@ -194,6 +197,17 @@ class FirstMachine:
             start_member(daemon, self._say)
         self._record.unfinished = False
         self._record.save()
+
+    def _certify_controllers(self) -> None:
+        """`make_folders` gives the files to the controller's user, on whichever machine they are copied to."""
+        if (OPENFLOW_PKI / keys.CERTIFICATE_FILE).exists():
+            return
+        key, certificate = for_switches(self._answers.cluster)
+        make_folders(ORCHESTRATOR)
+        make_private_directory(OPENFLOW_PKI)
+        files = {keys.KEY_FILE: (key, PRIVATE_FILE), keys.CERTIFICATE_FILE: (certificate, PUBLIC_FILE)}
+        write_together(OPENFLOW_PKI, files)
+        self._say(f"made the certificate that controllers show to switches in {OPENFLOW_PKI}")
 
     def _certify(self, authority: CertificateAuthority, role: str, name: str, folder: Path) -> None:
         """One that can be used stays: a switch may have it already."""

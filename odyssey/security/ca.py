@@ -29,7 +29,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from odyssey.security.hsm import SIGN_SECONDS, HsmError, HsmKey, KeyUri
 from rdmp.files import PRIVATE_FILE, PUBLIC_FILE, make_private_directory, write_together
-from rdmp.keys import authorities, install, key_pem
+from rdmp.keys import authorities, install, key_pem, new_key, pem
 from rdmp.roles import ROLES
 from rdmp.tls import BACKDATED, Identity
 
@@ -271,6 +271,23 @@ def checked_request_key(csr_pem: bytes) -> ec.EllipticCurvePublicKey:
     if not signed:
         raise CaError("the signature of the certificate request is wrong: the asker does not hold its private key")
     return public_key
+
+
+def for_switches(cluster: str) -> tuple[bytes, bytes]:
+    """A new key and its self-signed certificate, as PEM, by which switches tell controllers from other daemons.
+
+    It calls itself an authority, for devices take nothing else as what they trust.
+    """
+    now, key = datetime.datetime.now(datetime.UTC), new_key()
+    name = _common_name(f"Odyssey controllers {cluster}")
+    certificate = (
+        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
+        .not_valid_before(now - CLOCK_SKEW)
+        .not_valid_after(now + CA_LIFETIME)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .sign(key, hashes.SHA256())
+    )
+    return key_pem(key), pem(certificate).encode()
 
 
 def _self_signed(key: ec.EllipticCurvePrivateKey, cluster: str) -> x509.Certificate:

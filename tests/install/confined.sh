@@ -55,10 +55,12 @@ ctl doctor --wait 1m
 
 echo "== odyssey-netconf and a second controller join"
 ssh h2 dist/install odyssey-controller > /dev/null
+ssh h1 tar -C /etc/odyssey/pki -c openflow | ssh h2 tar -C /etc/odyssey/pki -x --no-same-owner
 ctl host join netconf --role netconf | ssh h2 sh
 ctl host join controller-2 --role controller | ssh h2 sh
 for switch in sw1 sw2; do ssh $switch ovs-vsctl set-controller odyssey ssl:192.0.2.11:6653 ssl:192.0.2.12:6653; done
-ssh h2 odysseyctl doctor --wait 1m
+ssh h2 odysseyctl doctor --wait 1m -o wide | grep "openflow/cert.pem is good"
+ctl doctor --wait 1m
 
 echo "== an operator asks from elsewhere"
 ctl host join alice --role operator | ssh h3 sh
@@ -71,8 +73,8 @@ ctl ca rotate --next /etc/odyssey/ca-next || test $? = 6
 sleep 10
 for switch in sw1 sw2; do
     ctl ca issue switch $switch --dir /etc/odyssey/ca-next --out /etc/odyssey/switches/$switch
-    ssh h1 tar -C /etc/odyssey/switches/$switch -ch {key,cert,ca}.pem | ssh $switch tar -C /etc/openvswitch -x
-    ssh $switch ovs-vsctl set-ssl /etc/openvswitch/{key,cert,ca}.pem
+    ssh h1 tar -C /etc/odyssey/switches/$switch -ch {key,cert}.pem | ssh $switch tar -C /etc/openvswitch -x
+    ssh $switch ovs-vsctl set-ssl /etc/openvswitch/{key,cert}.pem /etc/openvswitch/$switch/controllers.pem
     ssh $switch ovs-appctl bridge/reconnect odyssey
 done
 within 90 ssh h1 'odysseyctl ca status -o json | grep -q "\"phase\": \"steady\""' || { ctl ca status; false; }

@@ -18,6 +18,7 @@ from controller.daemon import examine
 from controller.openflow.channel import OpenFlowChannel
 from controller.openflow.terminator import Terminator
 from controller.openflow.tls import switch_context
+from odyssey.security.ca import for_switches
 from tests.imports import ROOT
 from tests.integration.controller_support import PREFIX, OpenVSwitch, Pki, inside
 from tests.waiting import until
@@ -53,14 +54,18 @@ async def test_the_documented_lines_bring_a_new_switch_to_the_controller(switch:
     async def connected(name: str, channel: OpenFlowChannel) -> None:
         await arrived.put((name, channel))
 
+    shown = replace(pki.issue("controller", "controller"), key=tmp_path / "key.pem", cert=tmp_path / "cert.pem")
+    for file, content in zip((shown.key, shown.cert), for_switches("lab"), strict=True):
+        file.touch(0o600)
+        file.write_bytes(content)
     terminator = Terminator(
-        "lab", switch_context(pki.issue("controller", "controller"), "1.2"), connected,
+        "lab", switch_context(shown, "1.2"), connected,
         lambda address, reason, _: pytest.fail(f"{address}: {reason}"),
     )  # fmt: skip
     port = await terminator.start("0.0.0.0", 0)
     files, folder = pki.issue("switch", "sw1"), tmp_path / "etc"
     folder.mkdir()
-    for file, name in ((files.key, "key.pem"), (files.cert, "cert.pem"), (files.ca, "ca.pem")):
+    for file, name in ((files.key, "key.pem"), (files.cert, "cert.pem"), (shown.cert, "controllers.pem")):
         shutil.copy(file, folder / name)
     lines = documented_lines()
     for written, here in (
@@ -86,11 +91,13 @@ async def test_the_documented_lines_bring_a_new_switch_to_the_controller(switch:
 async def test_a_switch_that_trusts_only_its_controller_obeys_no_agent(switch: OpenVSwitch, tmp_path: Path) -> None:
     pki, heard = Pki(tmp_path / "pki"), list[str]()
     own = pki.issue("controller", "controller")
-    config = Config(orchestrators=(), pki_dir=own.ca.parent, switch_pki_dir=tmp_path)
+    config, folder = Config(orchestrators=(), pki_dir=own.ca.parent), own.ca.parent.with_name("openflow")
+    assert [one.result for one in await examine(config)] == ["warning"]
+    folder.mkdir()
     assert [one.result for one in await examine(config)] == ["fault"]
     line = re.search(r"^openssl req .*", (ROOT / "docs/security.md").read_text(encoding="utf-8"), re.MULTILINE)
     assert line is not None
-    await asyncio.to_thread(subprocess.run, ["sh", "-c", line[0]], check=True, cwd=tmp_path, capture_output=True)
+    await asyncio.to_thread(subprocess.run, ["sh", "-c", line[0]], check=True, cwd=folder, capture_output=True)
     assert [one.result for one in await examine(config)] == ["ok"]
 
     async def connected(name: str, _channel: OpenFlowChannel) -> None:
@@ -98,7 +105,7 @@ async def test_a_switch_that_trusts_only_its_controller_obeys_no_agent(switch: O
 
     switch.vsctl("add-br", "new", "--", "set", "bridge", "new", "datapath_type=netdev", "protocols=OpenFlow13")
     usual, thief = pki.issue("switch", "sw1"), pki.issue("agent", "h1")
-    pinned = replace(usual, ca=tmp_path / "cert.pem")
+    pinned = replace(usual, ca=folder / "cert.pem")
     turns = (usual, thief, "sw1"), (pinned, thief, "does not trust"), (pinned, config.for_switches(own), "sw1")
     for trust, files, expected in turns:
         terminator = Terminator("lab", switch_context(files, "1.2"), connected, lambda _, why, __: heard.append(why))

@@ -21,6 +21,7 @@ from odyssey.machine.daemons import AGENT, CONTROLLER, ORCHESTRATOR, WEB, Machin
 from odyssey.machine.interfaces import Interfaces
 from odyssey.machine.record import Record
 from odyssey.model.profiles import PROFILES
+from rdmp.defaults import OPENFLOW_PKI
 
 _AGAIN = "Mend that; `odysseyctl setup` then does what is left. `odysseyctl doctor` tells how far it came."
 
@@ -204,13 +205,15 @@ def setup(app: App, /, *, yes: bool, force: bool, **given: str | None) -> None:
 def _next_steps(answers: Answers, first: machine.FirstMachine) -> list[str]:
     steps = [f"Keep a copy of {machine.CA} on another machine: it is in no backup."]
     if CONTROLLER not in first.members:
-        steps.append("Type on its machine what this prints: odysseyctl host join controller --role controller")
+        steps.append(f"Copy {OPENFLOW_PKI} to the controller's machine.")
+        steps.append("Type there what this prints: odysseyctl host join controller --role controller")
     if others := [host for host in answers.hosts if host != first.members.get(AGENT)]:
         steps.append(f"Type on each other host what this prints for it: odysseyctl host join {others[0]}")
     where = answers.at(machine.OPENFLOW_PORT) if CONTROLLER in first.members else "the controller"
     return [
         *steps,
-        f"Give each switch its folder of {machine.SWITCHES}, and point it to {where} (docs/install.md).",
+        f"Give each switch its folder of {machine.SWITCHES}, and {OPENFLOW_PKI}/cert.pem to trust.",
+        f"Point each switch to {where} (docs/install.md).",
         f"Make the ports in the inventory those of your cables, then: odysseyctl inventory apply {machine.INVENTORY}",
         "odysseyctl doctor",
         *(["odysseyctl web prints a link to the page (docs/page.md)."] if WEB in first.members else []),

@@ -131,6 +131,10 @@ class Upgrading(InstallScenario):
                 walker.machines.must(host.name, f"{back}; odysseyctl doctor --wait 1m")
         self.check(self._releases(walker) == {old.version}, "not all went back")
         self._changes(walker, "back", 3)
+        with self.serving(walker, "a certificate for switches", same_nodes=True):
+            walker.type([last], "upgrade again")
+            walker.type(walker.blocks("security.md", "Who can pose"), "a certificate for switches")
+        self._changes(walker, "with that certificate", 4)
 
     @staticmethod
     def _releases(walker: Walker) -> set[str]:
@@ -165,6 +169,9 @@ class Replacing(InstallScenario):
             walker.type(walker.blocks("upgrade.md", "A new certificate"), "a new certificate")
             shown, made = self._certificate(walker)
             self.check(shown == made, f"sw1 shows a certificate that ends at {shown}, and has one until {made}")
+        with self.serving(walker, "another certificate for switches", same_nodes=True):
+            walker.type(walker.blocks("security.md", "Who can pose"), "another certificate for switches")
+            machines.must("h1", WELL)
         self._first_machine(walker)
         with self.serving(walker, "moving the controller", same_nodes=True):
             walker.type(walker.blocks("upgrade.md", "Moving the controller"), "moving the controller")
