@@ -8,6 +8,7 @@ entry that its switch learned, and would be reset on any other, or on the same a
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import heapq
 import logging
 import math
@@ -26,8 +27,10 @@ from controller.switches.tenure import Tenure
 
 _log = logging.getLogger(__name__)
 
-#: Seconds between two looks whether slots have moved.
+#: Seconds between two looks without news, and at least between two readings of a switch: moves come in bursts.
 LOOK_SECONDS = 0.5
+#: Seconds from news to the look: the call that moved the slots answers first, and packets under way are learned.
+SETTLE_SECONDS = 0.03
 #: Connections that are copied, of one service in one switch, and of all together: a refill waits for them.
 COPIED, COPIED_IN_ALL = 4096, 16384
 #: Entries that are decoded or sent in one go: an admission may be waiting for the processor, or for the switch.
@@ -98,6 +101,7 @@ class _Progress:
     version: int = -1
     sent: dict[EntryKey, tuple[FlowEntry, float]] = field(default_factory=dict)
     again: float = 0.0
+    rested: float = 0.0
 
 
 class Sharing:
@@ -118,12 +122,16 @@ class Sharing:
         clock, progress = asyncio.get_running_loop().time, _Progress(sent=sent)
         try:
             while True:
+                news = self._switches.news.coming()
                 connection, target = self._switches.connection(name), self._switches.target
                 learns = name in target.tables and target.profile(name).capabilities.learns
                 if learns and connection is not None and connection.is_master(self._tenure):
                     self._progress[name] = progress
                     await self._look(connection, progress, clock())
-                await asyncio.sleep(LOOK_SECONDS)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(rest if (rest := progress.rested - clock()) > 0 else LOOK_SECONDS):
+                        await news.wait()
+                    await asyncio.sleep(SETTLE_SECONDS)
         finally:
             self._remembered.lose(name, clock())
 
@@ -142,11 +150,15 @@ class Sharing:
             if not connection.refuses_copies:
                 progress.again = now + min(RETRY_SECONDS, self._verify_seconds)
             connection.refuses_copies = True
+        version = self._remembered.version
         try:
-            await self._read(connection, progress, again)
+            if again or now >= progress.rested:
+                await self._read(connection, progress, again)
         except ChannelError as error:
             _log.warning("switch %s: connections are not shared with others: %s", connection.name, error)
             await asyncio.sleep(RETRY_SECONDS)
+        if self._remembered.version != version:  # until the others have the copies, a changeover resets these
+            self._switches.news.tell()
 
     async def _write(self, connection: SwitchConnection, progress: _Progress, now: float) -> None:
         inventory, sent = self._switches.target.intent.inventory, progress.sent
@@ -196,6 +208,8 @@ class Sharing:
                     uncopied.add(service.network)
         connection.uncopied = uncopied
         progress.intent = intent
+        if due:
+            progress.rested = asyncio.get_running_loop().time() + LOOK_SECONDS
 
 
 async def _learned(channel: Channel, cookies: list[int]) -> Mapping[int, list[LearnedEntry]]:

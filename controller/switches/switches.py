@@ -26,6 +26,7 @@ from controller.switches.portwatch import PortWatch
 from controller.switches.rerouting import Rerouting
 from controller.switches.tenure import Tenure
 from controller.switches.update import Staging, Update
+from rdmp.news import News
 from rdmp.rpc import RpcError
 
 _log = logging.getLogger(__name__)
@@ -58,6 +59,8 @@ class Switches:
         self.admission = Admission(publish)
         self.companions: list[Companion] = []
         self.on_applied: Callable[[Intent], None] = lambda intent: None  # after the last round of an update
+        self.news = News()
+        """Told after each update, and by companions that have something for one another."""
         self._connections: dict[str, SwitchConnection] = {}
         self._foreign: dict[str, int] = {}  # what was last told of foreign entries, by switch
         self._arrived = asyncio.Event()  # a switch connected
@@ -414,6 +417,7 @@ class Switches:
             failed |= await self._become_master(there)
             ours = {name: one for name, one in there.items() if one.is_master(self._tenure)}
             failed |= await Update(ours, self._target()).run(self._staging, self.on_applied)
+            self.news.tell()
             taken = any(one.role is None for one in ours.values())
             lost = any(name in failed and self._connections.get(name) is not one for name, one in ours.items())
         return {name: reason for name, reason in failed.items() if name in wanted}, taken or lost

@@ -16,6 +16,7 @@ from controller.profiles.openvswitch.services import LEARNED_IDLE, copies, learn
 from controller.switches import sharing
 from controller.switches.channel import ChannelError, ControllerRole, FlowReading, LearnedEntry
 from controller.switches.sharing import Copies, Remembered, Sharing
+from rdmp.news import News
 from tests.unit.controller.fake_switch import FakeSwitch
 from tests.unit.controller.test_controller_balancing import CLIENT, SLOTS, Client, node, served
 
@@ -103,15 +104,17 @@ class Learner(FakeSwitch):
 class Pair:
     """Two switches of one host, which are looked at in every turn of the event loop."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, verify_seconds: float = 0) -> None:
         monkeypatch.setattr(sharing, "LOOK_SECONDS", 0)
+        monkeypatch.setattr(sharing, "SETTLE_SECONDS", 0)
         self._channels = {"sw1": Learner(1), "sw2": Learner(2)}
         connections = {}
         for name, channel in self._channels.items():
             connections[name] = Mock(channel=channel, lock=asyncio.Lock(), confirmed=MOVED.tables[name])
             connections[name].configure_mock(name=name, uncopied=set(), refuses_copies=False)
         self.connections = connections
-        self._sharing = Sharing(Mock(target=MOVED, connection=connections.get), Mock(), 0)
+        self.switches = Mock(target=MOVED, connection=connections.get, news=News())
+        self._sharing = Sharing(self.switches, Mock(), verify_seconds)
 
     @asynccontextmanager
     async def connected(self, name: str) -> AsyncIterator[Learner]:
@@ -136,6 +139,24 @@ async def test_what_was_learned_from_a_copy_is_copied_for_the_way_back(monkeypat
         assert await pair.copies() == [1, 1]
         first.clients = ()
         assert await pair.copies() == [1, 0]
+
+
+async def test_a_move_is_copied_at_once_and_the_next_one_after_a_rest(monkeypatch: pytest.MonkeyPatch) -> None:
+    pair = Pair(monkeypatch, verify_seconds=3600)
+    monkeypatch.setattr(sharing, "LOOK_SECONDS", 3600)
+    pair.connections["sw1"].confirmed = None
+    async with pair.connected("sw1") as first, pair.connected("sw2"):
+        first.clients = (40000,)
+        assert await pair.copies() == [0, 0]
+        pair.connections["sw1"].confirmed = MOVED.tables["sw1"]
+        pair.switches.news.tell()
+        assert await pair.copies() == [0, 1]
+        pair.switches.target = again = served(["shop-app-1"] * SLOTS, [node(1), node(2)])
+        pair.connections["sw1"].confirmed = again.tables["sw1"]
+        with patch.object(first, "read_flows") as read:
+            pair.switches.news.tell()
+            await pair.copies()
+        read.assert_not_called()
 
 
 async def test_a_switch_that_was_out_of_reach_loses_the_copies_of_what_ended(monkeypatch: pytest.MonkeyPatch) -> None:
