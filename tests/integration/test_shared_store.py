@@ -99,9 +99,11 @@ async def test_the_fence_holds_when_the_log_was_trimmed(
         new = await others.opened()
         assert await new.follow(Holder("o2")) == 2
         await write(new, 60)
+        audit = await new.audit(0, 99)
         with pytest.raises(FencedError, match="has taken over") as refusal:
-            await old.commit(Set("late", {}), [Account({})])
+            await old.commit(Set("late", {}), [Account({"by": "the old leader"})])
         assert await old.failed() is refusal.value
+        assert await new.audit(0, 99) == audit
         assert await totals(await others.opened()) == (63, 63, 63)
 
 

@@ -97,7 +97,8 @@ class Database(ABC):
     async def append(self, entry: Entry) -> bool:
         """Move the head from `entry.before` to `entry`, with its audit rows; False if the head stands elsewhere.
 
-        True means that this entry and all before it are as durable as the database can make them.
+        True means that this entry and all before it are as durable as the database can make them. After False
+        nothing of it is written: its audit rows have the numbers of the successor's.
         """
 
     @abstractmethod
