@@ -127,7 +127,7 @@ class Database(ABC):
 
     @abstractmethod
     async def forget_audit(self, last: int) -> None:
-        """See `Store.forget_audit`."""
+        """See `Store.forget_audit`. Their numbers may come again: an import forgets all, and then writes its own."""
 
     @abstractmethod
     async def close(self) -> None:
