@@ -55,7 +55,7 @@ class Secrets:
                 "secret": key, "version": version, "at": secret.at if secret else None,
                 "by": secret.by if secret else None, "hosts": hosts,
                 "missing": sorted((may_have(snapshot, key, use) or frozenset()) - set(hosts)),
-                "networks": sorted(use.networks),
+                "networks": sorted(use.networks), "neededBy": use.needed_by,
             })  # fmt: skip
         return {"secrets": found}
 

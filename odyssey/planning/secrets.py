@@ -18,11 +18,19 @@ SPARE = 3
 
 @dataclass(slots=True)
 class Use:
-    """What needs a secret: networks (``shop/app``), the hosts that run their nodes or may, versions of revisions."""
+    """What needs a secret: networks (``shop/app``), the hosts that run their nodes or may, versions of revisions,
+    and the registries whose password it is.
+    """
 
     networks: set[str] = field(default_factory=set)
     hosts: set[str] = field(default_factory=set)
     versions: set[str] = field(default_factory=set)
+    registries: set[str] = field(default_factory=set)
+
+    @property
+    def needed_by(self) -> list[str]:
+        """All that needs it, for people."""
+        return sorted(self.networks) + [f"registry {name}" for name in sorted(self.registries)]
 
 
 def uses(snapshot: Snapshot) -> Mapping[str, Use]:
@@ -45,6 +53,9 @@ def uses(snapshot: Snapshot) -> Mapping[str, Use]:
     for key, revision in snapshot.revisions.items():
         for name, version in revision.secrets.items():
             found[secret_key(key.partition("/")[0], name)].versions.add(version)
+    if snapshot.inventory is not None:
+        for name, login in snapshot.inventory.document.get("registries", {}).items():
+            found[secret_key(CLUSTER, login["secret"])].registries.add(name)
     return found
 
 

@@ -24,7 +24,7 @@ _SECRETS = (
     Column("BY", "by", spare=2),
     Column("HOSTS", "hosts"),
     Column("NOT YET ON", "missing", spare=3),
-    Column("NEEDED BY", "networks"),
+    Column("NEEDED BY", "neededBy"),
 )
 _NAME = click.argument("name", metavar="PLATFORM/SECRET", shell_complete=known_names("secret"))
 
@@ -42,7 +42,7 @@ def secret() -> None:
 def list_secrets(app: App, platform: str | None) -> None:
     """List secrets: since when each has its value and from whom, which hosts have it, and what needs it."""
     answer = app.answer("secret.list", {"platform": platform or None})
-    rows = [{**one, **_told(one)} for one in answer["secrets"]]
+    rows = [{"neededBy": one["networks"], **one, **_told(one)} for one in answer["secrets"]]
     app.out.table(_SECRETS, rows, "there is no secret (odysseyctl secret set PLATFORM/SECRET)")
 
 
@@ -71,7 +71,7 @@ def set_secret(app: App, /, name: str, **options: Any) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @call_options
 def rm(app: App, /, name: str, yes: bool, **options: Any) -> None:
-    """Have all hosts forget a secret that no network names; nothing brings it back."""
+    """Have all hosts forget a secret that no network or registry names; nothing brings it back."""
     platform, label = _split(name)
     chosen = CallOptions(**options)
     asks = sys.stdin.isatty() and sys.stderr.isatty() and not (yes or chosen.dry_run)
@@ -94,5 +94,5 @@ def _value(app: App, name: str) -> bytes:
         return typed.encode()
     value = checked(sys.stdin.buffer.read(LARGEST + 1), "standard input")
     if value.endswith(b"\n") and value.count(b"\n") == 1:
-        app.out.note("the value ends with a newline, which is part of it; `printf %s` sends none")
+        app.out.note("the value ends with a newline: files have it, variables do not; `printf %s` sends none")
     return value

@@ -80,8 +80,8 @@ class NoSecretGoal(Goal):
         platform, _, name = self.secret.partition("/")
         now = builder.now
         use = uses(now).get(self.secret)
-        if use is not None and use.networks:
-            expected = f"a secret that no network names; {listed(sorted(use.networks))} needs it"
+        if use is not None and use.needed_by:
+            expected = f"a secret that no network or registry names; {listed(use.needed_by)} needs it"
             raise PlanRefused(fault(f"{_PATH}.name", name, expected))
         if (known := removable(now, self.secret)) is not None:
             draft = Draft(f"remove secret {self.secret}", ADD)

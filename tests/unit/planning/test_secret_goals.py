@@ -6,10 +6,13 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 from odyssey.deciding.secrets import Forget, errands
 from odyssey.planning.goals import NoSecretGoal, RestartGoal, SecretGoal
+from odyssey.planning.steps import PlanRefused
 from tests.unit.planning.wishes import apply_platform
-from tests.unit.planning.worlds import Json, World, network, platform, running
+from tests.unit.planning.worlds import Json, World, inventory, network, platform, running, snapshot
 
 KEY = "shop/pw"
 
@@ -62,3 +65,11 @@ def test_a_value_whose_call_broke_off_can_be_removed() -> None:
     world = given(running(document()), "1-a")
     world.reach(NoSecretGoal(KEY))
     assert list(errands(world.state, {"h1": {KEY: ["1-a"]}})) == [Forget(KEY, ("1-a",), "h1")]
+
+
+def test_the_password_of_a_registry_cannot_be_removed_while_the_inventory_names_it() -> None:
+    registries = {"example.org:5000": {"user": "odyssey", "secret": "hub"}}
+    world = World(snapshot({"inventory": {**inventory(), "registries": registries}}))
+    world.reach(NoSecretGoal("_cluster/other"))
+    with pytest.raises(PlanRefused, match=r"registry example\.org:5000 needs it"):
+        world.reach(NoSecretGoal("_cluster/hub"))
