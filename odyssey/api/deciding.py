@@ -105,6 +105,7 @@ def _revisions(state: Snapshot, key: str) -> list[Mapping[str, Any]]:
     for number in state.numbers(key):
         revision = state.revisions[f"{key}/{number}"]
         now = {**revision.template, "imageId": revision.image_id, "restart": revision.restart}
+        now |= {f"secret {name}": version for name, version in revision.secrets.items()}
         changed = sorted(name for name in now.keys() | before.keys() if now.get(name) != before.get(name))
         found.append({
             "revision": number, "nodes": nodes[number], "outcome": revision.outcome, "reason": revision.reason,

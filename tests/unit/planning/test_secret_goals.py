@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from odyssey.api.deciding import _revisions
 from odyssey.deciding.secrets import Forget, errands
 from odyssey.planning.goals import NoSecretGoal, RestartGoal, SecretGoal
 from odyssey.planning.steps import PlanRefused
@@ -45,6 +46,12 @@ def test_a_new_value_replaces_no_node_whose_revision_does_not_use_it() -> None:
     before = world.state.rollout("shop/app")
     given(world, "1-a").reach(SecretGoal(KEY, "1-a"))
     assert world.state.rollout("shop/app") == before
+
+
+def test_the_history_tells_which_secret_has_another_value() -> None:
+    world = given(running(document(secrets={"pw": "/pw"})), "1-a")
+    world.reach(SecretGoal(KEY, "1-a"))
+    assert [one["changed"] for one in _revisions(world.state, "shop/app")] == [[], ["secret pw"]]
 
 
 def test_tasks_run_with_a_new_value_before_any_node_does() -> None:
