@@ -350,7 +350,10 @@ def _unplaced(state: Snapshot, networks: Iterable[Network], there: list[Room]) -
 
 
 def _no_host(network: Network, node: str, reasons: dict[str, str]) -> Fault:
-    expected = "a host that can take it; " + "; ".join(f"{host}: {reason}" for host, reason in reasons.items())
+    alike: dict[str, list[str]] = {}
+    for host, reason in reasons.items():
+        alike.setdefault(reason.replace(f"refused: host {host}: ", "refused: ", 1), []).append(host)
+    expected = "a host that can take it; " + "; ".join(f"{', '.join(hosts)}: {why}" for why, hosts in alike.items())
     if reasons and all(reason.startswith("refused: ") for reason in reasons.values()):
         return fault("$.networks", "a node to start", expected)  # no matter of room, and one fault for all networks
     need = f"{network.resources.cpus:g} cpus and {network.resources.memory} MiB for {node}"

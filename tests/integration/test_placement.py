@@ -58,7 +58,7 @@ async def test_a_secret_that_no_host_has_is_refused_with_what_to_do(orchestra: O
     with pytest.raises(RpcError) as caught:
         await apply(orchestra, 1, **SECRET)
     (fault,) = caught.value.faults
-    assert f"h1: {MISSING}; h2: {MISSING}; h3: {MISSING}" in fault.message
+    assert f"h1, h2, h3: {MISSING}" in fault.message
 
 
 async def test_an_agent_of_the_version_before_gets_nodes_too(orchestra: Orchestra) -> None:

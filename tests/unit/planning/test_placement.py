@@ -226,9 +226,9 @@ def test_a_host_without_a_secret_of_the_network_gets_nothing() -> None:
     assert hosts_of(apply(one(count=3), state), "shop/app") == {"h1": 1, "h2": 1, "h3": 1}, "one that needs none"
 
 
-def test_a_secret_that_no_host_has_is_told_for_each() -> None:
+def test_a_secret_that_no_host_has_is_told_once() -> None:
     message = refusal(one(**SECRET), without_secret("h1", "h2", "h3"))["$.networks.app.resources"]
-    assert "h1: secret token is missing; h2: secret token is missing" in message
+    assert message.endswith("; h1, h2, h3: secret token is missing")
 
 
 def test_a_host_that_does_not_tell_what_it_has_gets_nothing() -> None:
@@ -277,7 +277,7 @@ def test_a_stateful_node_whose_host_refused_has_nowhere_to_go() -> None:
     world.wish(apply_platform(one(count=1, stateful={"volume": "/data"})))
     world.reach(ScaleGoal("shop", "app", 0))
     refused = replace(world.state, avoid={"h1": "no space left on device"})
-    with pytest.raises(PlanRefused, match=r"h1: refused: no space left on device; h2: the node's volume is on h1"):
+    with pytest.raises(PlanRefused, match=r"h1: refused: no space left on device; h2, h3: the node's volume is on h1"):
         plan(refused, ScaleGoal("shop", "app", 1))
 
 
@@ -288,8 +288,8 @@ def test_hosts_that_do_not_answer_are_not_said_to_lack_the_image() -> None:
 
 
 def test_what_all_hosts_have_refused_is_not_told_as_a_lack_of_room() -> None:
-    state = replace(snapshot(), avoid=dict.fromkeys(("h1", "h2", "h3"), "cannot pull"))
-    with pytest.raises(PlanRefused, match=r"^\$\.networks: found a node to start, .*h3: refused: cannot pull$"):
+    state = replace(snapshot(), avoid={host: f"host {host}: cannot pull" for host in ("h1", "h2", "h3")})
+    with pytest.raises(PlanRefused, match=r"^\$\.networks: found a node to start, .*h1, h2, h3: refused: cannot pull$"):
         plan(state, apply_platform(one(count=1)).goal(state))
 
 
@@ -413,7 +413,7 @@ def test_peers_have_a_host_each_and_a_refusal_tells_how_many_are_there() -> None
     document = one(count=3, peers=opening(7000))
     assert hosts_of(apply(document, mute()), "shop/app") == {"h1": 1, "h2": 1, "h3": 1}
     message = refusal(one(count=4, peers=opening(7000)), mute())["$.networks.app.resources"]
-    assert message.count("holds nodes that it may talk to (1 of shop/app)") == 3
+    assert "h1, h2, h3: holds nodes that it may talk to (1 of shop/app)" in message
     assert "odysseyctl switch probe" in message
 
 
