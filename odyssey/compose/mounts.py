@@ -366,4 +366,6 @@ def secrets(draft: Draft, value: list[Json]) -> None:
             continue
         draft.document.setdefault("secrets", {})[name] = target
         draft.secrets[name] = draft.project.resources["secrets"][item["source"]]
+        if said := ", ".join(key for key in ("uid", "gid", "mode") if key in item):
+            draft.changed("secrets", f"{item['source']}: {said}: left out: every user in the node may read the file")
     draft.taken("secrets")

@@ -299,6 +299,11 @@ def test_configs_and_secrets() -> None:
     assert "odysseyctl secret set shop/db-key < key.txt" in found.report.steps
 
 
+def test_owner_and_mode_of_a_secret_are_not_dropped_without_a_word() -> None:
+    text = "secrets: {a: {file: a.txt}}\nservices:\n  web: {image: demo, secrets: [{source: a, uid: '7', mode: 0400}]}"
+    assert any(note.text.startswith("a: uid, mode: left out") for note in made(text).report.of(Kind.CHANGED))
+
+
 def test_secrets_that_are_called_nearly_the_same_stay_apart() -> None:
     text = (
         "secrets: {db_pass: {file: a.txt}, db-pass: {file: b.txt}}\n"
