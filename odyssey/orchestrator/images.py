@@ -244,7 +244,7 @@ class Images:
                     if why := await self._copy(image, {host for host in metal if metal[host] != metal[holders[0]]}):
                         of = sorted(name for name, node in nodes.items() if node.image_id == image)
                         text = f"the image of {named(of)} would be lost with {metal[holders[0]]}: {why}"
-                        remedy = "odysseyctl doctor looks at disks and at port 7422; it is tried again every minute"
+                        remedy = "odysseyctl doctor tells of disks and of port 7422; it is tried again every minute"
                         single.append(Alarm(Severity.MINOR, f"image/{image}", text, remedy))
         self._single = single
 
