@@ -57,6 +57,7 @@ def controllers(sight: Sight) -> Iterator[Alarm]:
             so = "if that lasts, the lead passes to" if name in leaders else "it cannot take the place of"
             text = f"{name} has {count} of the {most} switches, so {so} another controller"
             remedy = "name all controllers on each switch, and let TCP port 6653 pass"
+            remedy += "; odysseyctl events --topic switch.refused tells if it refuses one"
             yield Alarm(Severity.MINOR, f"controller/{name}", text, remedy)
 
 

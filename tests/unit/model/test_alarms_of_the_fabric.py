@@ -144,6 +144,7 @@ def test_connections_without_copies_are_minor() -> None:
 def test_a_controller_that_lacks_a_switch_is_told_before_it_is_needed() -> None:
     both = [{"name": "controller", "leads": True, "reach": 2}, {"name": "controller-2", "leads": False, "reach": 1}]
     assert one(sight(controllers=both)).text.startswith("controller-2 has 1 of the 2 switches")
+    assert "switch.refused" in one(sight(controllers=both)).remedy
 
 
 def test_a_leader_that_lacks_a_switch_is_told_to_give_way() -> None:
