@@ -12,6 +12,9 @@ from pathlib import Path
 import pymongo
 import pytest
 from bson import ObjectId
+from pymongo.errors import AutoReconnect, ServerSelectionTimeoutError
+from pymongo.server_description import ServerDescription
+from pymongo.topology_description import TopologyDescription
 
 from lab.databases import PostgreSQL, Servers
 from odyssey.audit.recorder import Recorder
@@ -390,3 +393,13 @@ async def test_a_replica_set_that_counts_its_elections_anew_is_found(mongodb: Se
         stack.push_async_callback(database.close)
         assert not await serves()
         await until(serves, "the primary is accepted")
+
+
+async def test_no_primary_is_told_with_what_the_members_said(monkeypatch: pytest.MonkeyPatch) -> None:
+    database = MongoDB("mongodb://db1,db2/odyssey?replicaSet=rs0", lambda: None, 1.0)
+    expired = AutoReconnect("db1:27017: certificate has expired (configured timeouts: connectTimeoutMS: 20000.0ms)")
+    members = [ServerDescription(("db1", 27017), error=expired), ServerDescription(("db2", 27017))]
+    monkeypatch.setattr(TopologyDescription, "server_descriptions", lambda _: {one.address: one for one in members})
+    with pytest.raises(AwayError, match=r"^MongoDB: no primary is reached; db1:27017: certificate has expired$"):
+        async with database._request():
+            raise ServerSelectionTimeoutError('No replica set members match selector "Primary()", Timeout: 1.0s')

@@ -26,6 +26,7 @@ from odyssey.state.shared.database import AUDIT_ROWS, BULK, EMPTIED, AwayError, 
 _HEAD = {"_id": "head"}
 _AUTHENTICATION_FAILED = 18  # of MongoDB's error codes
 _STALE = "primary marked stale"  # pymongo has no code for it
+_NO_PRIMARY = "No replica set members match selector"
 _TIMEOUTS = re.compile(r" \(configured timeouts: [^)]*\)")  # told for each server
 _PART = 4_000_000  # bytes of a snapshot in one document
 _LARGEST = 16_000_000  # a document may have 16 MiB
@@ -66,14 +67,17 @@ class MongoDB(Database):
             with pymongo.timeout(times * self._timeout):
                 yield
         except (PyMongoError, OSError) as error:
-            text = _TIMEOUTS.sub("", str(error).partition(", Timeout: ")[0].partition(", full error: ")[0])
+            text = str(error).partition(", Timeout: ")[0].partition(", full error: ")[0]
+            if _NO_PRIMARY in text:  # all that the driver says while one member answers, whatever keeps it from others
+                members = client.topology_description.server_descriptions().values()
+                text = "; ".join(["no primary is reached", *sorted(str(one.error) for one in members if one.error)])
             if isinstance(error, pymongo.errors.BulkWriteError):
                 faults = error.details["writeErrors"] or error.details["writeConcernErrors"]
                 text = faults[0]["errmsg"]
             refused = getattr(error, "code", None) == _AUTHENTICATION_FAILED
             if client is self._client and (_STALE in str(error) or (refused and self._password() != self._used)):
                 await self._renew()
-            raise AwayError(f"MongoDB: {text}") from error
+            raise AwayError(f"MongoDB: {_TIMEOUTS.sub('', text)}") from error
 
     async def _renew(self) -> None:
         """A client keeps the password that it was made with, and shuns a primary of an earlier election than it saw.
