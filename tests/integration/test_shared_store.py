@@ -8,6 +8,7 @@ import contextlib
 import shutil
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from unittest import mock
 
 import pymongo
 import pytest
@@ -403,3 +404,34 @@ async def test_no_primary_is_told_with_what_the_members_said(monkeypatch: pytest
     with pytest.raises(AwayError, match=r"^MongoDB: no primary is reached; db1:27017: certificate has expired$"):
         async with database._request():
             raise ServerSelectionTimeoutError('No replica set members match selector "Primary()", Timeout: 1.0s')
+
+
+async def test_a_read_of_entries_has_the_time_of_any_request(url: str) -> None:
+    """A standby is in one for much of its time. If the server hangs then, it must soon look for another."""
+    database = make_database(url, None, PATIENCE)
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(database.close)
+        await database.create()
+        with (
+            mock.patch("pymongo.timeout", wraps=pymongo.timeout) as one,
+            mock.patch("asyncio.wait", wraps=asyncio.wait) as other,
+        ):
+            await database.entries(1, 9)
+        limits = [call.args[0] for call in one.mock_calls] or [call.kwargs["timeout"] for call in other.mock_calls]
+        assert set(limits) == {PATIENCE}
+
+
+async def test_entries_that_are_too_large_for_one_request_are_read_one_by_one() -> None:
+    first = Entry.after(Position(), EMPTY)
+    written = [first, Entry.after(first.position, EMPTY)]
+
+    async def entries(first: int, limit: int) -> list[Entry]:
+        if limit > 1:
+            raise AwayError("timed out")
+        return written[first - 1 : first]
+
+    log = Log(mock.Mock(head=mock.AsyncMock(return_value=written[-1].position), entries=entries), 0.0)
+    with pytest.raises(AwayError):
+        await log.catch_up()
+    await log.catch_up()
+    assert log.position == written[-1].position

@@ -14,7 +14,7 @@ from odyssey.state.chain import AuditRow
 from odyssey.state.store import StoreError
 
 BULK = 12
-"""How many times `[store] timeout` a snapshot or a page of entries may take."""
+"""How many times `[store] timeout` a snapshot, or work on the audit table, may take."""
 AUDIT_ROWS = 250
 """After so many an entry takes no further commit: MongoDB files them one by one, and no sign of life comes between."""
 EMPTIED = (
@@ -111,7 +111,7 @@ class Database(ABC):
 
     @abstractmethod
     async def entries(self, first: int, limit: int) -> Sequence[Entry]:
-        """Entries from number `first` on, in order."""
+        """Entries from number `first` on, in order. It takes no longer than `head` may: a standby waits for it."""
 
     @abstractmethod
     async def save(self, position: Position, snapshot: bytes, kept: int) -> None:

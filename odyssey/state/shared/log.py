@@ -74,6 +74,7 @@ class Log:
         """`pause` is the seconds between two tries."""
         self._database = database
         self._pause = pause
+        self._page = _PAGE
         self.availability = Availability()
         self.went_back: str | None = None
         self._start(Position(), Replica(), 0)
@@ -130,15 +131,23 @@ class Log:
 
     async def _read_on(self, head: Position) -> bool:
         """Apply what follows our position; False if that does not lead to `head`."""
-        while self.position.n < head.n and (entries := await self._database.entries(self.position.n + 1, _PAGE)):
+        while self.position.n < head.n and (entries := await self._next_page()):
             for entry in entries:
                 if entry.before != self.position:
                     return False
                 self._apply(entry)
                 check_schema(self.replica.meta.schema)
             if self.position.n >= head.n:
+                self._page = _PAGE
                 return True
         return False
+
+    async def _next_page(self) -> Sequence[Entry]:
+        try:
+            return await self._database.entries(self.position.n + 1, self._page)
+        except AwayError:
+            self._page = 1  # a page may be too large for one timeout; an entry was written within one
+            raise
 
     async def holds(self, position: Position, head: Position) -> bool | None:
         """Whether an entry is part of the log that ends at `head`; None if that part is trimmed."""

@@ -136,7 +136,7 @@ class MongoDB(Database):
             await self._entries.update_one(_HEAD, {"$inc": {"probes": 1}})
 
     async def entries(self, first: int, limit: int) -> Sequence[Entry]:
-        async with self._request(BULK):
+        async with self._request():
             head = await self._head()
             filed = self._entries.find({"_id": {"$gte": first, "$lt": head["n"]}})
             found = await filed.sort("_id").limit(limit).to_list()

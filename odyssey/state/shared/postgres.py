@@ -205,7 +205,7 @@ class Postgres(Database):
         return [f"PostgreSQL: {risk}" for (risk,) in await self._bulk.run(_RISKS)]
 
     async def entries(self, first: int, limit: int) -> Sequence[Entry]:
-        return [Entry(*row) for row in await self._bulk.run(_ENTRIES, first=first, limit=limit)]
+        return [Entry(*row) for row in await self._quick.run(_ENTRIES, first=first, limit=limit)]
 
     async def save(self, position: Position, snapshot: bytes, kept: int) -> None:
         await self._bulk.run(_SAVE, n=position.n, id=position.id, body=snapshot, kept=kept)
