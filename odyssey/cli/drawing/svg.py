@@ -68,17 +68,17 @@ class Svg:
 
     def text(self, x: float, y: float, text: str, style: str) -> None:
         """A line of text; `style` may hold its anchor."""
-        self.shapes.append(f'<text x="{x:.1f}" y="{y:.1f}" class="{style}">{_safe(text)}</text>')
+        self.shapes.append(f'<text x="{x:.1f}" y="{y:.1f}" class={_quoted(style)}>{_safe(text)}</text>')
 
     def _add(self, name: str, place: str, style: str, title: str) -> None:
         inner = f"><title>{_safe(title)}</title></{name}>" if title else "/>"
-        self.shapes.append(f'<{name} {place} class="{style}"{inner}')
+        self.shapes.append(f"<{name} {place} class={_quoted(style)}{inner}")
 
     def document(self, width: float, height: float, title: str, css: str) -> str:
         """The whole picture."""
         head = (
             f'<svg xmlns="http://www.w3.org/2000/svg" width="{width:.0f}" height="{height:.0f}" '
-            f'viewBox="0 0 {width:.0f} {height:.0f}" role="img" aria-label={quoteattr(clean(title))}>'
+            f'viewBox="0 0 {width:.0f} {height:.0f}" role="img" aria-label={_quoted(title)}>'
         )
         body = "\n".join(self.shapes)
         return f"{head}\n<style>{css}</style>\n{body}\n</svg>\n"
@@ -86,3 +86,7 @@ class Svg:
 
 def _safe(text: str) -> str:
     return escape(clean(text))
+
+
+def _quoted(text: str) -> str:
+    return quoteattr(clean(text))
