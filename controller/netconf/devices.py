@@ -119,15 +119,15 @@ class Device:
 
     def _unexpected(self, error: Exception) -> NetconfError:
         """One switch must not end the work on the others, so a defect of ours is a failure of this switch."""
-        text = (
+        failure = NetconfError(
             f"odyssey-netconf failed with an error that it does not expect, {type(error).__name__}: {error}; "
             "it is a defect, and the log of odyssey-netconf tells where: report it"
         )
-        if text != self.problem:  # it is tried again and again, and told once
+        if (text := str(failure)) != self.problem:  # it is tried again and again, and told once
             _log.error("%s: %s", self.name, text, exc_info=error)
         self.problem, self.reachable = text, self.connected
         self._close()  # what the device was told, and what comes next from it, is not known
-        return NetconfError(text)
+        return failure
 
     def _opened(self, config: DeviceConfig) -> DeviceDriver:
         if self._driver is None or not self.connected or self._access != config.access:

@@ -11,7 +11,7 @@ from typing import Any
 
 from controller.netconf.devices import DRIVERS, refusals
 from controller.netconf.fleet import Fleet
-from controller.netconf.keeper import STEPS, Done, Keeper, Told
+from controller.netconf.keeper import MAX_LINES, STEPS, Done, Keeper, Told
 from controller.netconf.ledger import OpenChange, earlier
 from controller.netconf.session import NetconfError
 from controller.netconf.tree import Change
@@ -72,8 +72,8 @@ class Queries:
             "connected": device.connected, "reachable": device.reachable,
             "problem": self._fleet.unfinished.get(tx or "") or device.problem,
             "capabilities": list(device.capabilities), "verified": self._keeper.verified.get(switch),
-            "drift": self._keeper.drift.get(switch, []), "restored": self._fleet.backups.restored.get(switch),
-            "transaction": tx, "held": device.held,
+            "drift": self._keeper.drift.get(switch, [])[:MAX_LINES],
+            "restored": self._fleet.backups.restored.get(switch), "transaction": tx, "held": device.held,
         }  # fmt: skip
 
     def _switch(self, switch: str) -> str:

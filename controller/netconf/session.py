@@ -5,17 +5,19 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 
-from controller.netconf.tree import Element
+from controller.netconf.tree import Element, brief
 
 RUNNING, CANDIDATE, STARTUP = "running", "candidate", "startup"
 CAPABILITY = "urn:ietf:params:netconf:capability:"
+MAX_ERROR = 2000  # characters
+MAX_CAPABILITIES, MAX_CAPABILITY = 64, 64  # how many are told to people, and characters of each
 
 
 class NetconfError(Exception):
     """A device refused a request; ``tag`` is the error-tag (RFC 6241, appendix A), ``path`` what it names."""
 
     def __init__(self, message: str, tag: str = "operation-failed", path: str | None = None) -> None:
-        super().__init__(message if path is None else f"{path}: {message}")
+        super().__init__(brief(message if path is None else f"{path}: {message}", MAX_ERROR))
         self.tag = tag
         self.path = path
 
@@ -92,4 +94,4 @@ class Session(ABC):
     def known(self) -> tuple[str, ...]:
         """The device's capabilities by short names, such as ``candidate:1.0``; its data models are left out."""
         names = (one.removeprefix(CAPABILITY) for one in self.capabilities if one.startswith(CAPABILITY))
-        return tuple(sorted({name.partition("?")[0] for name in names}))
+        return tuple(sorted({brief(name.partition("?")[0], MAX_CAPABILITY) for name in names})[:MAX_CAPABILITIES])

@@ -21,6 +21,7 @@ from ncclient import NCClientError, manager
 from ncclient.operations import RaiseMode, RPCError, TimeoutExpiredError
 from ncclient.transport import SSHSession
 from ncclient.transport.errors import AuthenticationError, SessionError, SSHError, SSHUnknownHostError, TransportError
+from ncclient.transport.session import NotificationHandler
 
 from controller.netconf.device import Management
 from controller.netconf.session import LockedError, NetconfError, Session, SessionLostError
@@ -29,6 +30,7 @@ from controller.netconf.tree import Element
 _log = logging.getLogger(__name__)
 CLOSE_SECONDS = 3.0  # how long a device may take to answer close-session
 HOST_KEYS = (paramiko.Ed25519Key, paramiko.RSAKey, paramiko.ECDSAKey)  # those that ncclient can pin
+MAX_ANSWER_BYTES = 64 * 2**20  # from one request to the next; the largest answer is the whole running configuration
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +146,34 @@ class SshSession(Session):
             raise NetconfError(f"{self}: {error}", "operation-not-supported") from error
 
 
+class _Bounded(SSHSession):  # type: ignore[misc]
+    """ncclient keeps all that a device sends: an answer without end, and notifications that nobody has asked for."""
+
+    _heard = 0
+
+    def add_listener(self, listener: Any) -> None:
+        if not isinstance(listener, NotificationHandler):
+            super().add_listener(listener)
+
+    def send(self, message: str) -> None:
+        self._heard = 0
+        super().send(message)
+
+    def run(self) -> None:
+        try:
+            super().run()
+        finally:  # a session refers to itself, so it would keep an unfinished answer until Python looks for cycles
+            self._message_list.clear()
+            self._buffer.truncate(0)
+
+    def _transport_read(self) -> bytes:
+        data: bytes = super()._transport_read()
+        self._heard += len(data)
+        if self._heard > MAX_ANSWER_BYTES:
+            raise TransportError(f"it has sent more than {MAX_ANSWER_BYTES:,} bytes since the last request")
+        return data
+
+
 def _connected(management: Management, waits: Waits) -> Any:
     """A manager with a session, within ``waits.connect``; raises NetconfError."""
     _check_host_key(management)
@@ -151,7 +181,7 @@ def _connected(management: Management, waits: Waits) -> Any:
     until = time.monotonic() + waits.connect
     sock = _socket(management, waits.connect)
     handler = manager.make_device_handler({"name": "default"})
-    session = SSHSession(handler)
+    session = _Bounded(handler)
     try:
         with _ended(sock, until - time.monotonic()):
             session.connect(

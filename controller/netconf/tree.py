@@ -13,6 +13,7 @@ from xml.etree import ElementTree
 
 BASE = "urn:ietf:params:xml:ns:netconf:base:1.0"
 OPERATION = f"{{{BASE}}}operation"
+MAX_LINE = 500  # characters of one change, told to people
 
 Element = ElementTree.Element
 Value = str | tuple[str, ...]
@@ -73,7 +74,7 @@ class Change:
 
     def __str__(self) -> str:
         value = {"+": self.shall, "-": self.has}.get(self.op, f"{self.has} -> {self.shall}")
-        return f"{self.op} {self.path}" if value is None else f"{self.op} {self.path} = {value}"
+        return brief(f"{self.op} {self.path}" if value is None else f"{self.op} {self.path} = {value}", MAX_LINE)
 
     def to_json(self) -> dict[str, str | None]:
         """The change as JSON."""
@@ -116,6 +117,15 @@ class Difference:
     def lines(self) -> list[str]:
         """The same as texts."""
         return list(map(str, self.changes()))
+
+
+def brief(words: str, most: int) -> str:
+    """``words`` without their middle, if they are more than ``most`` characters.
+
+    For whatever quotes a device: what all devices say has to fit into one message.
+    """
+    half = (most - 3) // 2
+    return words if len(words) <= most else f"{words[:half]}...{words[-half:]}"
 
 
 def _set(path: Path, node: Node, old: Node, *, whole: bool) -> Iterator[Change]:
