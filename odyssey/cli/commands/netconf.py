@@ -62,7 +62,7 @@ def list_devices(app: App) -> None:
         if one.get("problem"):
             app.out.note(f"{one['switch']}: {one['problem']}")
     if answer.get("netconf") is False and devices:
-        app.out.note("odyssey-netconf is not connected to odysseyd.")
+        app.out.note("odyssey-netconf is not connected to odysseyd, or does not answer.")
 
 
 def _device(one: Mapping[str, Any]) -> dict[str, Any]:

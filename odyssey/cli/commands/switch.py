@@ -56,7 +56,7 @@ def list_switches(app: App) -> None:
     answer = app.answer("switch.list")
     app.out.table(_SWITCHES, answer["switches"], "there is no switch (odysseyctl inventory apply FILE)")
     if answer.get("controller") is False:
-        app.out.note("The controller is not connected to odysseyd.")
+        app.out.note("The controller is not connected to odysseyd, or does not answer.")
 
 
 @switch.command()
