@@ -379,6 +379,19 @@ async def test_a_server_that_ends_idle_sessions_leaves_ours(postgresql: PostgreS
         await database.close()
 
 
+async def test_a_url_cannot_tie_an_orchestrator_to_one_member() -> None:
+    url = "mongodb://192.0.2.1/odyssey?replicaSet=rs0&directConnection=true"
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback((database := MongoDB(url, lambda: None, 1.0)).close)
+        assert database._client.topology_description.topology_type_name == "ReplicaSetNoPrimary"
+
+
+async def test_a_replica_set_that_cannot_lose_a_member_is_told(mongodb: Servers) -> None:
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback((database := MongoDB(mongodb.fresh(), lambda: None, PATIENCE)).close)
+        assert ["in 1 member" in risk for risk in await database.risks()] == [True]
+
+
 async def test_a_replica_set_that_counts_its_elections_anew_is_found(mongodb: Servers) -> None:
     database = MongoDB(mongodb.fresh(), lambda: None, 1.0)
     # What the driver remembers of the set before: to build one anew takes many seconds.

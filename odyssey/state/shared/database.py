@@ -106,7 +106,7 @@ class Database(ABC):
         """Write the head without moving it, to learn whether a leader could."""
 
     async def risks(self) -> Sequence[str]:
-        """Settings of the server by which it can lose a commit that it has confirmed, for people."""
+        """Settings of the server by which it can lose a confirmed commit or fails with one member, for people."""
         return ()
 
     @abstractmethod

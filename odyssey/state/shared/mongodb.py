@@ -28,6 +28,7 @@ _AUTHENTICATION_FAILED = 18  # of MongoDB's error codes
 _STALE = "primary marked stale"  # pymongo has no code for it
 _NO_PRIMARY = "No replica set members match selector"
 _TIMEOUTS = re.compile(r" \(configured timeouts: [^)]*\)")  # told for each server
+_MEMBERS = 3  # the fewest of which a majority is left without one
 _PART = 4_000_000  # bytes of a snapshot in one document
 _LARGEST = 16_000_000  # a document may have 16 MiB
 
@@ -44,6 +45,7 @@ class MongoDB(Database):
 
     def _make_client(self, url: str, password: str | None) -> None:
         options: dict[str, Any] = {"appname": "odysseyd", "connect": False, "retryWrites": False}
+        options["directConnection"] = False  # or a standby reads from a secondary, seems well, and can never write
         options |= {} if password is None else {"password": password}
         options |= {} if "tls=" in url or "ssl=" in url else {"tls": True}
         try:
@@ -134,6 +136,15 @@ class MongoDB(Database):
     async def probe(self) -> None:
         async with self._request():
             await self._entries.update_one(_HEAD, {"$inc": {"probes": 1}})
+
+    async def risks(self) -> Sequence[str]:
+        async with self._request():
+            hello = await self._client.admin.command("hello")  # needs no role, and leaves out hidden members
+        members = len({*hello.get("hosts", ()), *hello.get("passives", ())}) or 1
+        if members >= _MEMBERS or hello.get("msg") == "isdbgrid":  # a router does not tell of its shards
+            return ()
+        held = "1 member" if members == 1 else f"{members} members"
+        return [f"MongoDB: the data is in {held}, not counting hidden ones, so nothing is decided while one is away"]
 
     async def entries(self, first: int, limit: int) -> Sequence[Entry]:
         async with self._request():
