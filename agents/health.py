@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 
 from agents.namespace import Namespace
@@ -23,10 +23,11 @@ RunCommand = Callable[[tuple[str, ...], float], Awaitable[tuple[int | None, str]
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """The result of one check: `answer` tells a person what came back."""
+    """The result of one check: `answer` tells what came back, `remark` what is amiss with a node that serves."""
 
     ok: bool
     answer: str
+    remark: str | None = None
 
 
 def pauses(interval: float) -> Iterator[float]:
@@ -59,6 +60,26 @@ async def probe(health: Health, address: str, namespace: Namespace, run: RunComm
         return Probe(False, f"{health.kind} {target}: no answer within {health.timeout:g} s")
     except OSError as error:
         return Probe(False, f"{health.kind} {target}: {error.strerror or error}")
+
+
+async def refuses_ipv6(health: Health, service_addresses: Iterable[str], namespace: Namespace) -> str | None:
+    """Tell if the port of a check by HTTP or TCP is closed at the service address of IPv6.
+
+    That fails no check: the node still serves by IPv4, and another one of its revision would do no better.
+    """
+    address = next((one for one in service_addresses if ":" in one), None)
+    if address is None or health.kind not in ("http", "tcp"):
+        return None
+    try:
+        async with asyncio.timeout(health.timeout):
+            with await namespace.socket(socket.AF_INET6, socket.SOCK_STREAM) as connection:
+                connection.bind(("::1", 0))  # as in `probe`
+                await asyncio.get_running_loop().sock_connect(connection, (address, health.port))
+    except ConnectionRefusedError:
+        return f"it refuses IPv6 at [{address}]:{health.port}; let its program listen on ::"
+    except OSError:
+        pass  # a timeout, for one, does not tell where it listens
+    return None
 
 
 async def _http(connection: socket.socket, target: str, health: Health) -> Probe:

@@ -130,15 +130,15 @@ class Restorer:
                     self._publish("node.failed", {"node": name, "host": self._host, "reason": error.reason})
                 return
             self._saw(name, Seen(healthy=probe.ok, faults=() if probe.ok else (probe.answer,)))
-            await self._police(name)
+            await self._police(name, probe.remark)
         if actions:
             self._table.knows_nothing(name)
             _log.warning("node %s was brought back: %s", name, "; ".join(actions))
             self._publish("node.restored", {"node": name, "host": self._host, "actions": list(actions)})
 
-    async def _police(self, name: str) -> None:
+    async def _police(self, name: str, remark: str | None) -> None:
         try:
-            told = await self._driver.police(name)
+            told = await self._driver.police(name) or remark
         except NodeError as error:  # no reason to replace a node that serves
             told = f"its connections have no rate: {error.reason}"
         last, now = self._table.mishap(name), asyncio.get_running_loop().time()

@@ -43,7 +43,7 @@ from agents.driver import (
 from agents.exchange import Exchange
 from agents.exits import how_ended
 from agents.files import NodeFiles, VolumeNotes
-from agents.health import Probe, probe
+from agents.health import Probe, probe, refuses_ipv6
 from agents.inside import Inside
 from agents.metrics.namespace import unanswered
 from agents.namespace import Namespace, in_thread
@@ -276,6 +276,8 @@ class DockerDriver(HostDriver):
             if health.kind == "command":  # it may wait long for its turn, and would keep a removed node's namespace
                 namespace.close()
             found = await probe(health, spec.attachment.address, namespace, run)
+            if found.ok:
+                found = replace(found, remark=await refuses_ipv6(health, spec.attachment.service_addresses, namespace))
         if found.ok and spec.health.kind == "tcp" and await self._paused(spec.node):
             return _PAUSED  # the kernel accepts connections for it
         return found

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from agents.health import Probe, Unhealthy, pauses, probe, until_healthy
+from agents.health import Probe, Unhealthy, pauses, probe, refuses_ipv6, until_healthy
 from agents.namespace import Namespace
 from agents.spec import Health
 
@@ -95,6 +95,17 @@ def node(here: Namespace) -> Namespace:
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as sh:
         assert sh.stdout is not None and sh.stdout.readline()
         return Namespace(os.open(f"/proc/{sh.pid}/ns/net", os.O_RDONLY))
+
+
+@pytest.mark.parametrize(("family", "refused"), [(socket.AF_INET, True), (socket.AF_INET6, False)])
+async def test_a_program_that_listens_for_ipv4_alone_is_found(
+    node: Namespace, family: socket.AddressFamily, refused: bool
+) -> None:
+    with node, await node.socket(family, socket.SOCK_STREAM) as listener:
+        listener.bind(("", 8080))
+        listener.listen()
+        assert (await refuses_ipv6(Health("http", 8080), ("192.0.2.9", "::1"), node) is not None) is refused
+        assert await refuses_ipv6(Health("http", 8080), ("192.0.2.9",), node) is None
 
 
 async def test_a_tcp_check_does_not_come_from_the_address_of_the_node(node: Namespace) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 import schemas
 from agents.driver import NodeError, NodeFacts
+from agents.health import Probe
 from agents.participant import AgentLimits, AgentParticipant
 from agents.table import Mishap
 from agents.vault import METHODS, Vault
@@ -337,6 +338,18 @@ async def test_every_method_is_answered(stage: Stage, method: str) -> None:
 
     (params, *_) = schemas.document("agent-methods")["properties"][method]["examples"]
     assert isinstance(await stage.participant.call(method, params, ignore), Mapping)
+
+
+async def test_what_a_good_check_remarks_is_told(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def probe(_spec: object) -> Probe:
+        return Probe(True, "checked", "it refuses IPv6")
+
+    await stage.add("t", "shop-app-1")
+    monkeypatch.setattr(stage.driver, "probe", probe)
+    await stage.participant.restorer.restore()
+    table = stage.participant._table
+    assert (last := table.mishap("shop-app-1")) is not None and last.reason == "it refuses IPv6"
+    assert table.seen("shop-app-1").healthy
 
 
 async def test_the_rate_of_connections_does_not_hide_why_a_program_ended(
