@@ -24,7 +24,8 @@ class Endpoint:
             return cls("unix", path=rest)
         host, _, port = rest.rpartition(":")
         host = host.removeprefix("[").removesuffix("]")
-        if kind in ("tls", "tcp") and host and port.isdecimal() and 0 < int(port) < 65536:
+        portless = host.endswith(":") and not host.endswith("::")  # fd77::33 is an address, and 33 no port
+        if kind in ("tls", "tcp") and host and not portless and port.isdecimal() and 0 < int(port) < 65536:
             return cls(kind, host=host, port=int(port))
         raise ValueError(
             f"{text!r} is no endpoint; use unix:/path, tls:host:port or tcp:host:port (loopback, for development)"

@@ -72,7 +72,9 @@ def test_endpoints_are_read_and_written(text: str) -> None:
     assert str(Endpoint.parse(text)) == text
 
 
-@pytest.mark.parametrize("text", ["", "unix:relative", "tls:host", "tls:host:0", "tls:host:99999", "http:host:80"])
+@pytest.mark.parametrize(
+    "text", ["", "unix:relative", "tls:host", "tls:fd77::33", "tls:host:0", "tls:host:99999", "http:host:80"]
+)
 def test_wrong_endpoints_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match="is no endpoint"):
         Endpoint.parse(text)
