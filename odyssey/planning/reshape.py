@@ -28,12 +28,15 @@ Intents = Mapping[str, Mapping[str, Any]]
 _OPENING = ("dependsOn", "exposedTo", "reaches", "peers")
 
 
-def between(before: Platform | None, wanted: Platform, gaining: Container[str] = ()) -> Platform:
+def between(before: Platform | None, wanted: Platform, gaining: Container[str], *, rolling: bool) -> Platform:
     """The platform while it changes from `before` to `wanted`: everything that either of them allows.
 
     Networks that go are kept until their nodes are gone, and what is closed stays open until the new way serves. If the
     dependencies of both together had a cycle, those that go are closed at once. Doing it again changes nothing.
     The networks `gaining` have no service address yet: their old nodes would not answer there.
+
+    Unless nodes are `rolling`, a dependency that stays has only its new ports: no node is replaced that could need the
+    old ones, and one that starts would be told them, and might never become healthy.
     """
     if before is None:
         return wanted
@@ -43,6 +46,8 @@ def between(before: Platform | None, wanted: Platform, gaining: Container[str] =
     for name, network in networks.items():
         for part in _OPENING:
             _widen(network, old.get(name, {}), part)
+        if not rolling and (new := wanted.document["networks"][name].get("dependsOn")):
+            network["dependsOn"] |= deepcopy(new)
         if network_key(wanted.name, name) in gaining:
             del network["service"]
     for one in losing(before, wanted):

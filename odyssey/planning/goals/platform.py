@@ -70,7 +70,7 @@ class ApplyGoal(Goal):
             _make_way(builder, [network.key for network in leaving])
             builder.counts |= {network.key: 0 for network in leaving}
         _pull_first(builder, [one for one in wanted.networks.values() if one.key in rolling])
-        meanwhile = between(before, wanted, gaining := _gaining(builder, wanted, rolling))
+        meanwhile = between(before, wanted, gaining := _gaining(builder, wanted, rolling), rolling=bool(rolling))
         aside = _unconcerned(builder, before, wanted).difference(rolling)
         own = {one.key for one in wanted.networks.values() if one.key in aside and wanted.automatic(one)}
 

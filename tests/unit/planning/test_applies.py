@@ -87,6 +87,28 @@ def test_a_changed_dependency_is_opened_and_told() -> None:
     assert back.stages == ("neighbours", "retire"), "nobody is told of a port that is closed"
 
 
+def test_nodes_that_start_with_a_corrected_port_are_not_told_the_mistyped_one() -> None:
+    mistyped = shop()
+    mistyped["networks"]["app"]["dependsOn"]["db"] = opening(5342)
+    mistyped["networks"]["app"]["scale"] |= {"count": 1, "standby": 0}
+    world = running(mistyped)
+    for step in plan(world.state, apply_platform(shop()).goal(world.state)).steps:
+        world.carry_out(step)
+        check(world)
+        files = [file for name, file in world.files.items() if name.startswith("shop-app")]
+        assert {one["port"] for file in files for one in file["dependencies"]["db"]["ports"]} == {5432}
+    assert len(world.state.admitted("shop/app")) == 2
+
+
+def test_the_old_port_of_a_dependency_stays_while_nodes_are_replaced() -> None:
+    world = running()
+    document = shop()
+    document["networks"]["lb"]["dependsOn"]["app"] = opening(9090)
+    document["networks"]["app"]["environment"] = {"PORT": "9090"}
+    world.carry_out(plan(world.state, apply_platform(document).goal(world.state)).steps[0])
+    assert {one["port"] for one in world.files["shop-lb-1"]["dependencies"]["app"]["ports"]} == {8080, 9090}
+
+
 def test_a_replaced_network_is_open_until_the_new_one_serves() -> None:
     before = platform({"app": network(1, dependsOn={"db": opening(1)}), "db": network(2)})
     after = platform({"app": network(1, dependsOn={"new": opening(1)}), "new": network(3)})
