@@ -57,6 +57,14 @@ class Remembered:
         self._lost: defaultdict[str, dict[str, tuple[float, Copies]]] = defaultdict(dict)
         self.version = 0
         """Rises when ``wanted`` may answer otherwise, but for the time."""
+        self._changed: dict[str, int] = {}  # by switch: the version with which its connections last changed
+
+    def changed_since(self, version: int, switches: Iterable[str]) -> bool:
+        """Tell whether a reading after ``version`` has changed what is known of one of ``switches``."""
+        return version != self.version and any(self._changed.get(name, 0) > version for name in switches)
+
+    def _note(self, switch: str) -> None:
+        self.version = self._changed[switch] = self.version + 1
 
     def services(self, switch: str) -> dict[str, int]:
         """Return the services of which a switch had old connections when it was last read, and how many."""
@@ -64,7 +72,8 @@ class Remembered:
 
     def read(self, switch: str, service: str, found: Copies) -> None:
         """Note the old connections that a switch has of a service now.  It will tell their end, whoever lost them."""
-        self.version += self._held[switch].pop(service, {}) != found
+        if self._held[switch].pop(service, {}) != found:
+            self._note(switch)
         if found:
             self._held[switch][service] = found
         for name, services in self._lost.items():
@@ -72,6 +81,7 @@ class Remembered:
                 ends, lost = services[service]
                 if met := {key for key in lost.keys() & found.keys() if name == switch or lost[key] == found[key]}:
                     services[service] = ends, {key: one for key, one in lost.items() if key not in met}
+                    self._note(name)
 
     def lose(self, switch: str, now: float) -> None:
         """Note that a switch is gone.  It may come back empty, so a reading no longer tells which of these ended."""
@@ -141,8 +151,8 @@ class Sharing:
             progress.again = now + self._verify_seconds
         try:
             # First of all: a switch that came back empty is about to be filled, and then forwards.
-            if again or progress.version != self._remembered.version:
-                progress.version = self._remembered.version
+            seen, progress.version = progress.version, self._remembered.version
+            if again or self._remembered.changed_since(seen, self._near(connection.name)):
                 await self._write(connection, progress, now)
                 connection.refuses_copies = False
         except ChannelError as error:  # its own connections are copied to the others all the same
@@ -160,11 +170,14 @@ class Sharing:
         if self._remembered.version != version:  # until the others have the copies, a changeover resets these
             self._switches.news.tell()
 
-    async def _write(self, connection: SwitchConnection, progress: _Progress, now: float) -> None:
-        inventory, sent = self._switches.target.intent.inventory, progress.sent
+    def _near(self, switch: str) -> Iterable[str]:
+        """Return the switches of the hosts and borders of a switch, itself among them."""
+        inventory = self._switches.target.intent.inventory
         assert inventory is not None
-        others = (home for station in inventory.stations_on(connection.name) for home in station.homes)
-        wanted = self._remembered.wanted(connection.name, others, now)
+        return (home for station in inventory.stations_on(switch) for home in station.homes)
+
+    async def _write(self, connection: SwitchConnection, progress: _Progress, now: float) -> None:
+        sent, wanted = progress.sent, self._remembered.wanted(connection.name, self._near(connection.name), now)
         lasting = {key: one for key, (one, when) in sent.items() if now - when < one.seconds / 2}
         changes = [FlowChange("-", one) for key, (one, _) in sent.items() if key not in wanted]
         changes += [FlowChange("+", one) for key, one in wanted.items() if lasting.get(key) != one]

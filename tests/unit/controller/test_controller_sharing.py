@@ -206,3 +206,16 @@ async def test_a_switch_that_refuses_copies_is_told_and_still_read(monkeypatch: 
             with patch.object(second, "apply", side_effect=ChannelError("table full")):
                 assert (await pair.copies(), pair.connections["sw2"].refuses_copies) == ([1, 0], True)
             assert (await pair.copies(), pair.connections["sw2"].refuses_copies) == ([1, 1], False)
+
+
+async def test_copies_are_compared_only_where_a_reading_can_change_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else each reading has every switch go through all of its copies."""
+    pair = Pair(monkeypatch, verify_seconds=3600)
+    remembered = pair._sharing._remembered
+    async with pair.connected("sw2"):
+        await pair.copies()
+        with patch.object(remembered, "wanted", wraps=remembered.wanted) as wanted:
+            remembered.read("of-another-rack", "shop/app", copy())
+            assert (await pair.copies(), wanted.call_count) == ([0, 0], 0)
+            remembered.read("sw1", "shop/app", copy())
+            assert (await pair.copies(), wanted.call_count) == ([0, 1], 1)
