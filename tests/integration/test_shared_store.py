@@ -19,6 +19,7 @@ from pymongo.topology_description import TopologyDescription
 
 from lab.databases import PostgreSQL, Servers
 from odyssey.audit.recorder import Recorder
+from odyssey.config import StoreSettings
 from odyssey.security.ca import CertificateAuthority
 from odyssey.state.chain import Account
 from odyssey.state.opening import make_database
@@ -26,6 +27,7 @@ from odyssey.state.shared.database import AUDIT_ROWS, AwayError, Entry, Position
 from odyssey.state.shared.log import Log
 from odyssey.state.shared.mongodb import MongoDB
 from odyssey.state.shared.replica import EMPTY
+from odyssey.state.shared.store import SharedStore
 from odyssey.state.store import RESTORED, FencedError, Holder, LostError, Set, Store, StoreError
 from rdmp.events import NewEvent
 from rdmp.rpc import RpcError
@@ -448,3 +450,17 @@ async def test_entries_that_are_too_large_for_one_request_are_read_one_by_one() 
         await log.catch_up()
     await log.catch_up()
     assert log.position == written[-1].position
+
+
+async def test_a_store_with_such_entries_opens_at_the_first_try() -> None:
+    """An import tries only once."""
+    only = Entry.after(Position(), EMPTY)
+
+    async def entries(first: int, limit: int) -> list[Entry]:
+        if limit > 1:
+            raise AwayError("timed out")
+        return [only]
+
+    database = mock.AsyncMock(entries=entries)
+    database.head.return_value, database.load.return_value = only.position, None
+    await SharedStore(database, StoreSettings()).open()

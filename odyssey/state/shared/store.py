@@ -85,7 +85,10 @@ class SharedStore(Store):
 
     async def open(self) -> None:
         await self._log.availability.watch(self._database.create())
-        await self._log.load()
+        try:
+            await self._log.load()
+        except AwayError:  # perhaps a page was too large: now it reads entry by entry, and an import tries only once
+            await self._log.load()
 
     async def close(self) -> None:
         stopping = FencedError("this orchestrator is stopping")
