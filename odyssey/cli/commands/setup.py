@@ -204,15 +204,17 @@ def setup(app: App, /, *, yes: bool, force: bool, **given: str | None) -> None:
 
 def _next_steps(answers: Answers, first: machine.FirstMachine) -> list[str]:
     steps = [f"Keep a copy of {machine.CA} on another machine: it is in no backup."]
+    certified = OPENFLOW_PKI.exists()  # not in a cluster of 0.1.1, nor where its controller has moved away
     if CONTROLLER not in first.members:
-        steps.append(f"Copy {OPENFLOW_PKI} to the controller's machine.")
-        steps.append("Type there what this prints: odysseyctl host join controller --role controller")
+        steps += [f"Copy {OPENFLOW_PKI} to the controller's machine."] if certified else []
+        steps.append("Type on its machine what this prints: odysseyctl host join controller --role controller")
     if others := [host for host in answers.hosts if host != first.members.get(AGENT)]:
         steps.append(f"Type on each other host what this prints for it: odysseyctl host join {others[0]}")
     where = answers.at(machine.OPENFLOW_PORT) if CONTROLLER in first.members else "the controller"
+    trusted = f"{OPENFLOW_PKI}/cert.pem to trust" if certified else "let it trust what the others do"
     return [
         *steps,
-        f"Give each switch its folder of {machine.SWITCHES}, and {OPENFLOW_PKI}/cert.pem to trust.",
+        f"Give each switch its folder of {machine.SWITCHES}, and {trusted}.",
         f"Point each switch to {where} (docs/install.md).",
         f"Make the ports in the inventory those of your cables, then: odysseyctl inventory apply {machine.INVENTORY}",
         "odysseyctl doctor",

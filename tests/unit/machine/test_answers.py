@@ -5,14 +5,17 @@ from __future__ import annotations
 
 import json
 import re
+from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 import schemas
-from odyssey.cli.commands.setup import QUESTIONS
+from odyssey.cli.commands.setup import QUESTIONS, _next_steps
 from odyssey.cli.documents import uncommented
 from odyssey.machine.answers import Answers
+from odyssey.machine.daemons import CONTROLLER, Daemon
 from odyssey.machine.inventory import commented
 from odyssey.model.inventory import Inventory
 from odyssey.model.inventory_rules import inventory_faults
@@ -105,3 +108,13 @@ def test_comments_go_and_texts_stay() -> None:
     with pytest.raises(json.JSONDecodeError) as error:
         json.loads(uncommented('// one\n{"a": 1, // two\n  }'))
     assert error.value.lineno == 3
+
+
+@pytest.mark.parametrize("members", [{}, {CONTROLLER: "controller"}])
+def test_the_next_steps_name_no_certificate_that_an_older_cluster_lacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, members: dict[Daemon, str]
+) -> None:
+    monkeypatch.setattr("odyssey.cli.commands.setup.OPENFLOW_PKI", folder := tmp_path / "openflow")
+    assert str(folder) not in str(_next_steps(answers(), Mock(members=members)))
+    folder.mkdir()
+    assert f"{folder}/cert.pem" in str(_next_steps(answers(), Mock(members=members)))
