@@ -221,7 +221,7 @@ async def test_a_switch_that_is_set_up_wrongly_is_told_with_what_to_do(gate: Gat
         (nobody, "shows no certificate"),
         (trusting, "of another CA"),
         (outdated, "switch/sw2 ended on"),
-        (distrustful.client_context(), "does not trust the controller's CA"),
+        (distrustful.client_context(), "does not trust the controller"),
     ):
         gate.refused.clear()
         await asyncio.to_thread(say_hello, gate.port, context)
