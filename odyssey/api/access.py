@@ -92,13 +92,16 @@ class Access:
         rest_of_second = 1 - time.time() % 1
         if subject == by:
             self._hub.gate.answer_first(asked.peer)
+        # Counted before, for the hub also reviews them by itself while the revocation is being written.
+        others = (peer.certificate for peer in self._hub.peers() if peer.address != asked.peer.address)
+        had = sum(one is not None and one.identity.subject == subject for one in others)
         try:
             sessions = await self._sessions.end(lambda one: one.subject == subject, by, steps)
         except StoreError as error:
             raise RpcError("store_failed", f"{error}; then revoke again") from error
         await self._revocations.load()
         self._hub.changed()
-        connections = self._hub.review()
+        connections = max(had, self._hub.review())
         # Certificates count in whole seconds, and what `ca issue` makes after the answer shall be good.
         await asyncio.sleep(rest_of_second)
         untold = await self.notices.tell()

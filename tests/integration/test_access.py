@@ -172,6 +172,22 @@ async def test_what_is_signed_during_a_revocation_is_revoked(site: Site, monkeyp
         await site.enrol("bob")
 
 
+async def test_a_connection_that_ends_while_its_revocation_is_written_counts(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    load = Revocations.load
+
+    async def with_a_review(revocations: Revocations) -> object:
+        lost = await load(revocations)
+        assert site.hub is not None
+        site.hub.review()
+        return lost
+
+    monkeypatch.setattr(Revocations, "load", with_a_review)
+    async with site.client(site.issue("operator", "bob")):
+        assert (await site.ask("ca.revoke", subject="operator/bob"))["connections"] == 1
+
+
 async def test_a_command_that_follows_events_ends_with_the_reason(site: Site) -> None:
     where = ("--server", f"127.0.0.1:1,127.0.0.1:{site.port}", "--pki", site.issue("operator", "bob").cert.parent)
     following = asyncio.create_task(run(script("odysseyctl"), *where, "events", "--follow"))
