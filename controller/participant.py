@@ -11,7 +11,7 @@ from typing import Any
 import schemas
 from controller.answers.queries import Queries
 from controller.cables.discovery import Discovery
-from controller.compile.compiler import Compilation
+from controller.compile.compiler import Compilation, OpenPorts, spare_refusals
 from controller.compile.ledger import Ledger, OpenTransaction
 from controller.intent.fabric import IntentRefused
 from controller.switches.channel import ChannelError
@@ -78,13 +78,13 @@ class ControllerParticipant(Participant):
             await self._turn()
             before = self._ledger
             ports = self.switches.guarded() if self._tenure.leads() else None  # a follower may be far behind
-            after, outcome = before.prepared(one, ports)
+            after, outcome = self._prepared(tx, one, ports)
             if outcome.intent.inventory is None:
                 raise Refused("the controller has no inventory: set it first, or was its journal lost?")
             if self._tenure.leads():
                 await self._require_switches(tx, before.compilation, outcome)
             if self._ledger is not before:  # another one was prepared or committed during the wait
-                after, _ = self._ledger.prepared(one, ports)
+                after, _ = self._prepared(tx, one, ports)
             self._ledger = after
         except IntentRefused as refused:
             raise Refused("; ".join(map(str, refused.refusals))) from refused
@@ -93,6 +93,14 @@ class ControllerParticipant(Participant):
         if not one.dark and one.stages.keys() == {"admit"}:  # no node has to start, so the decision is near
             self._near = {tx.id: outcome}
         return Effect(detail={"entries": self._counts()})
+
+    def _prepared(self, tx: Transaction, one: OpenTransaction, ports: OpenPorts | None) -> tuple[Ledger, Compilation]:
+        """As ``Ledger.prepared``.  What is decided already may take the entries that are kept for repairs."""
+        after, outcome = self._ledger.prepared(one, ports)
+        decides = self._tenure.leads() and not tx.operation.get("catchUp")
+        if decides and (refusals := spare_refusals(self._ledger.compilation, outcome, ports)):
+            raise IntentRefused(refusals)
+        return after, outcome
 
     async def _turn(self) -> None:
         """Wait to compile.  Of many that come at once one does in each turn of the event loop: it stays alive."""

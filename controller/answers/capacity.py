@@ -32,7 +32,7 @@ def capacity_report(ledger: Ledger, ports: OpenPorts | None = None) -> Json:
     switches = {}
     for name, tables in now.tables.items():
         used, capacity = len(tables.entries), now.capacity(name)
-        free = max(0, capacity - used - reserved.get(name, 0))
+        free = max(0, capacity - now.spare(name) - used - reserved.get(name, 0))
         kinds = Counter((entry.kind or Kind.BASE).name.lower() for entry in tables)
         users = Counter(user_of(now, entry.owner) for entry in tables)
         switches[name] = {

@@ -13,7 +13,15 @@ from controller.cables.borders import Peers
 from controller.cables.cabling import FAULTS, Heard, Nic
 from controller.cables.discovery import Discovery
 from controller.cables.hearing import heard
-from controller.compile.compiler import capacity_refusals, compile_documents, describe, new_notes, preview, with_changes
+from controller.compile.compiler import (
+    capacity_refusals,
+    compile_documents,
+    describe,
+    new_notes,
+    preview,
+    spare_refusals,
+    with_changes,
+)
 from controller.compile.ledger import Ledger
 from controller.entries.flows import COOKIE_OWNER_MASK
 from controller.intent.fabric import IntentRefused, SwitchPort
@@ -171,7 +179,8 @@ class Queries:
         notes = new_notes(now, after)
         for one in already:
             notes.setdefault(one.subject, []).append(one.reason)
-        full = capacity_refusals(now, [after], ports=self._switches.guarded())
+        ports = self._switches.guarded()
+        full = capacity_refusals(now, [after], ports=ports) or spare_refusals(now, after, ports)
         refusals = [_refusal(one) for one in (*full, *new)]
         return {"switches": report, "refusals": refusals, "notes": notes}
 

@@ -17,12 +17,14 @@ from controller.entries.batches import Delivery
 from controller.entries.flows import EntryKey, FlowEntry, Kind, TableSet, crc_owner, make_cookie
 from controller.entries.parts import apart
 from controller.intent.documents import parse_intent
-from controller.intent.fabric import Document, Intent, IntentRefused, Inventory, Refusal, SwitchPort
+from controller.intent.fabric import Document, Intent, IntentRefused, Inventory, Phase, Refusal, SwitchPort
 from controller.profiles import PROFILES, SwitchProfile
 from controller.profiles.base import FREE_PORTS
 
 #: Users of a switch's entries that a refusal names; the rest is counted.
 NAMED_USERS = 12
+#: Entries of a switch without groups that are kept for repairs: the ways around two failures, and a node's removal.
+SPARE_ENTRIES = 32
 KBITS_IN_GBIT = 1_000_000
 #: The ports that are not shut, as their switches told: the speed in kbit/s, by switch and number of the port.
 OpenPorts = Mapping[str, Mapping[int, int]]
@@ -99,6 +101,10 @@ class Compilation:
         """Return how many entries a switch may hold."""
         assert self.intent.inventory is not None
         return self.intent.inventory.switches[switch].capacity
+
+    def spare(self, switch: str) -> int:
+        """Return how many of those are kept for repairs.  Groups fail over without another entry."""
+        return 0 if self.profile(switch).capabilities.groups else SPARE_ENTRIES
 
     def wanted_fences(self, switch: str, ports: OpenPorts) -> Mapping[int, FlowEntry]:
         """Return the entries that close those of ``ports`` of a switch that are free, by port."""
@@ -200,11 +206,42 @@ def capacity_refusals(
         if needed + fences > share * capacity:
             changed = _changed_platforms(now.intent, all_of_them[-1].intent) if len(all_of_them) > 1 else None
             needs = f"{needed + fences} entries are needed, at most {capacity} fit (maxEntries)"
-            reason = f"{needs}; used by: {', '.join(_shares(switch, found, changed))}"
-            if fences:
-                reason += f", free ports {fences} (a port that is shut down takes none)"
-            refusals.append(Refusal(f"switch {switch}", reason))
+            refusals.append(_too_full(switch, needs, _shares(switch, found, changed), fences))
     return refusals
+
+
+def spare_refusals(old: Compilation, new: Compilation, ports: OpenPorts | None = None) -> list[Refusal]:
+    """Refuse what comes and would keep some of the entries that a switch has to spare for repairs.
+
+    What only goes or moves may take them, for prefixes change with it; so may any change while it is under way.
+    """
+    refusals, ports = [], ports or {}
+    for switch, tables in new.tables.items():
+        spare, capacity = new.spare(switch), new.capacity(switch)
+        if not spare or (switch in old.tables and len(tables.entries) <= len(old.tables[switch].entries)):
+            continue
+        fences = len(new.fences(switch, ports))
+        if (needed := len(tables.entries) + fences) > capacity - spare and _brings(old.intent, new.intent):
+            needs = f"{needed} entries are needed, and {spare} of the {capacity} (maxEntries) are kept for repairs"
+            shares = _shares(switch, [new], _changed_platforms(old.intent, new.intent))
+            refusals.append(_too_full(switch, needs, shares, fences))
+    return refusals
+
+
+def _brings(old: Intent, new: Intent) -> bool:
+    """Tell whether an intent has a node in use, policy, service, host or border that the one before has not."""
+
+    def users(intent: Intent) -> set[object]:
+        nodes = (node for node, binding in intent.bindings.items() if binding.phase is not Phase.STANDBY)
+        stations = (*intent.inventory.hosts, *intent.inventory.borders) if intent.inventory is not None else ()
+        return {*nodes, *intent.policies.values(), *intent.services, *stations}
+
+    return not users(new) <= users(old)
+
+
+def _too_full(switch: str, needs: str, shares: Iterable[str], fences: int) -> Refusal:
+    free_ports = f", free ports {fences} (a port that is shut down takes none)" if fences else ""
+    return Refusal(f"switch {switch}", f"{needs}; used by: {', '.join(shares)}{free_ports}")
 
 
 def _needed(tables: Sequence[TableSet]) -> int:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from controller.compile.compiler import Compilation, capacity_refusals, compile_documents, device_faults
+from controller.compile.compiler import Compilation, capacity_refusals, compile_documents, device_faults, spare_refusals
 from controller.compile.evaluate import Fabric
 from controller.entries import texts
 from controller.entries.flows import Kind, ToController, make_cookie, match
@@ -356,14 +356,14 @@ def test_what_does_not_fit_is_refused_with_numbers_and_names() -> None:
 
 @pytest.mark.parametrize(
     ("room", "nodes", "shared", "entries"),
-    [(1024, 359, False, 1023), (1024, 233, True, 1023), (1536, 539, False, 1529), (1536, 349, True, 1528)],
+    [(1024, 346, False, 988), (1024, 224, True, 988), (1536, 529, False, 1502), (1536, 343, True, 1502)],
 )
 def test_the_capacity_of_the_document(room: int, nodes: int, shared: bool, entries: int) -> None:
     """The largest number of nodes that fits, where each host has nodes of one tier, and where tiers share hosts."""
     fits, beyond = (tiers_on_two_switches(number, room, shared=shared) for number in (nodes, nodes + 1))
     assert len(fits.tables["sw1"].entries) == entries
-    assert capacity_refusals(fits, []) == []
-    assert capacity_refusals(beyond, []) != []
+    assert spare_refusals(samples.compiled({}), fits) == []
+    assert spare_refusals(fits, beyond) != []
 
 
 def tiers_on_two_switches(nodes: int, room: int, *, shared: bool) -> Compilation:
