@@ -28,6 +28,7 @@ RUN_IN_CONTAINER = "/run/odyssey"
 _CLAIM = "claim.json"
 _NEIGHBOURS = "neighbours.json"
 _FILES = "files"
+_UNAWARE = "unaware"
 _DEFAULT_MODE = "0444"  # of configuration files, as Docker's configs have it
 
 
@@ -126,6 +127,18 @@ class NodeFiles:
         _write_in_place(self.hosts_file(spec.node), names)
         _write_in_place(self.resolv_file(spec.node), resolver(document))
         return newest
+
+    def note_unaware(self, node: str, unaware: bool) -> None:
+        """Note whether the program of a node has yet to hear of its neighbours. After a power cut it reads them."""
+        path = self._root / node / _UNAWARE
+        if unaware:
+            path.touch(PRIVATE_FILE)
+        else:
+            path.unlink(missing_ok=True)
+
+    def unaware(self) -> list[str]:
+        """Return the nodes of which that is noted."""
+        return [path.parent.name for path in self._root.glob(f"*/{_UNAWARE}")]
 
     def remove(self, node: str) -> None:
         """Remove everything of a node, its claim last."""

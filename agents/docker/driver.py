@@ -112,7 +112,7 @@ class DockerDriver(HostDriver):
             stop_grace,
             self._inside.keep_log,
         )
-        self._on_change = OnChange(engine)
+        self._on_change = OnChange(engine, self._files)
         self._listened: dict[str, frozenset[int]] = {}
         self._health_commands: dict[str, tuple[str, ...]] = {}
         self._live_restore = False
@@ -366,12 +366,16 @@ class DockerDriver(HostDriver):
     async def neighbours(self, spec: NodeSpec) -> None:
         if await asyncio.to_thread(self._files.claimed, spec.node) is None:
             raise NodeError(f"node {spec.node} is not on this host")
-        newest = await in_thread(self._files.write_neighbours, spec)
-        if not newest or spec.on_change is None:
+        if spec.on_change is None:
+            await in_thread(self._files.write_neighbours, spec)
             return
-        if (how := await self.ended(spec.node)) is not None:
-            raise NodeError(f"node {spec.node} was not told of its new neighbours: {how}; it reads them when it starts")
-        await self._on_change.run(spec.node, spec.on_change)
+        async with self._on_change.telling(spec.node):
+            if not await in_thread(self._files.write_neighbours, spec):
+                return
+            if (how := await self.ended(spec.node)) is None:
+                await self._on_change.run(spec.node, spec.on_change)
+                return
+        raise NodeError(f"node {spec.node} was not told of its new neighbours: {how}; it reads them when it starts")
 
     def is_unaware(self, node: str) -> bool:
         return self._on_change.is_owed(node)

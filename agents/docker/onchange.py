@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import AsyncIterator
+
 from agents.docker.engine import DockerEngine, DockerError
 from agents.driver import NodeError
+from agents.files import NodeFiles
+from agents.namespace import in_thread
 from agents.spec import DEFAULT_ON_CHANGE_TIMEOUT, Command
 
 AGAIN_SECONDS = DEFAULT_ON_CHANGE_TIMEOUT
@@ -12,21 +17,30 @@ AGAIN_SECONDS = DEFAULT_ON_CHANGE_TIMEOUT
 
 
 class OnChange:
-    """Runs it, and again after a failure. Call `run` and `again` with the node's lock held; they raise DockerError."""
+    """Runs it, and again after a failure. Its coroutines need the node's lock, and raise DockerError or OSError."""
 
-    def __init__(self, engine: DockerEngine) -> None:
+    def __init__(self, engine: DockerEngine, files: NodeFiles) -> None:
         self._engine = engine
-        self._owed: dict[str, str | None] = {}
+        self._files = files
+        self._owed: dict[str, str | None] = dict.fromkeys(files.unaware())
         self._cut_short: set[str] = set()  # the last try ended at AGAIN_SECONDS, before its own timeout
 
-    async def run(self, node: str, command: Command) -> None:
-        """Raises NodeError if it fails."""
+    @contextlib.asynccontextmanager
+    async def telling(self, node: str) -> AsyncIterator[None]:
+        """Enclose a change of neighbours: whatever breaks it off, also the agent's end, leaves the command owed."""
         try:
-            if (why := await self._failure(node, command, command.timeout)) is not None:
-                raise NodeError(why)
+            await in_thread(self._files.note_unaware, node, True)
+            yield
         except BaseException:
             self._owed.setdefault(node, None)
             raise
+        if node not in self._owed:
+            await in_thread(self._files.note_unaware, node, False)
+
+    async def run(self, node: str, command: Command) -> None:
+        """Call it while `telling`. Raises NodeError if it fails."""
+        if (why := await self._failure(node, command, command.timeout)) is not None:
+            raise NodeError(why)
 
     async def again(self, node: str, command: Command | None) -> None:
         """Run it if the last one did not succeed."""
@@ -34,6 +48,8 @@ class OnChange:
             return
         if (why := await self._failure(node, command, min(command.timeout, AGAIN_SECONDS))) is not None:
             self._owed[node] = f"it may send to nodes that have gone: {why}"
+        else:
+            await in_thread(self._files.note_unaware, node, False)
 
     def is_owed(self, node: str) -> bool:
         """Whether the last one has not succeeded.

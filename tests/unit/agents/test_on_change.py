@@ -4,12 +4,13 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from agents.docker.driver import DockerDriver
-from agents.driver import NodeError
+from agents.driver import HostUnreachable, NodeError
 from agents.health import Probe
 from tests.unit.agents.documents import spec
 
@@ -21,16 +22,21 @@ def execute() -> AsyncMock:
     return AsyncMock(return_value=Mock(code=126, output="OCI runtime exec failed"))
 
 
-@pytest.fixture
-async def driver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, execute: AsyncMock) -> DockerDriver:
-    """One whose node has failed its onChange once."""
-    driver = DockerDriver(Mock(execute=execute), Mock(), tmp_path, Mock(), stop_grace=1)
+def started(folder: Path, execute: AsyncMock) -> Any:
+    """The driver of an agent that has just begun, with a node that runs."""
+    driver: Any = DockerDriver(Mock(execute=execute), Mock(), folder, Mock(), stop_grace=1)
     driver._files.write(NODE)
-    monkeypatch.setattr(driver._files, "claimed", Mock())
-    monkeypatch.setattr(driver, "ended", AsyncMock(return_value=None))
-    monkeypatch.setattr(driver, "_runs", AsyncMock(return_value=Probe(True, "its process runs")))
-    monkeypatch.setattr(driver, "_containers", AsyncMock(**{"reads_old_folder.return_value": False}))
-    monkeypatch.setattr(driver._containers, "mend", AsyncMock(return_value=[]))
+    driver._files.claimed = Mock()
+    driver.ended = AsyncMock(return_value=None)
+    driver._runs = AsyncMock(return_value=Probe(True, "its process runs"))
+    driver._containers = AsyncMock(**{"reads_old_folder.return_value": False, "mend.return_value": []})
+    return driver
+
+
+@pytest.fixture
+async def driver(tmp_path: Path, execute: AsyncMock) -> DockerDriver:
+    """One whose node has failed its onChange once."""
+    driver: DockerDriver = started(tmp_path, execute)
     with pytest.raises(NodeError, match="ended with 126"):
         await driver.neighbours(NODE)
     return driver
@@ -67,3 +73,41 @@ async def test_the_next_node_of_that_name_is_not_blamed(driver: DockerDriver) ->
     await driver.keep(NODE, "t1", "admitted")
     await driver.stop(NODE.node, None)
     assert (await driver.probe(NODE)).remark is None
+
+
+@pytest.mark.usefixtures("driver")
+async def test_an_agent_that_restarts_runs_it_again_until_it_succeeds(tmp_path: Path, execute: AsyncMock) -> None:
+    second = started(tmp_path, execute)
+    assert second.is_unaware(NODE.node)
+    await second.keep(NODE, "t1", "admitted")
+    assert "OCI runtime exec failed" in str((await second.probe(NODE)).remark)
+    execute.return_value.code = 0
+    await second.keep(NODE, "t1", "admitted")
+    assert not started(tmp_path, execute).is_unaware(NODE.node)
+
+
+async def test_an_agent_that_is_killed_in_the_middle_of_one_owes_it(tmp_path: Path, execute: AsyncMock) -> None:
+    first, unaware = started(tmp_path, execute), list[bool]()
+
+    def meanwhile(*_: object) -> Mock:
+        unaware.extend(one.is_unaware(NODE.node) for one in (first, started(tmp_path, execute)))
+        return Mock(code=0)
+
+    execute.side_effect = meanwhile
+    await first.neighbours(NODE)
+    assert unaware == [False, True], "one that merely runs holds no update"
+    assert not started(tmp_path, execute).is_unaware(NODE.node)
+
+
+@pytest.mark.parametrize("away", ["Docker", "disk"])
+async def test_one_that_was_never_begun_is_made_up_for(tmp_path: Path, execute: AsyncMock, away: str) -> None:
+    """The change counts as told all the same, and the restoring loop writes the file."""
+    driver = started(tmp_path, execute)
+    if away == "Docker":
+        driver.ended.side_effect = HostUnreachable("it restarts")
+    else:
+        driver._files.write_neighbours = Mock(side_effect=OSError(28, "No space left on device", "neighbours.json"))
+    with pytest.raises(NodeError):
+        await driver.neighbours(NODE)
+    await driver.keep(NODE, "t1", "admitted")
+    execute.assert_called_once()
