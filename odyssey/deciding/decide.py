@@ -320,6 +320,7 @@ def _member(outlook: Outlook, node: NodeState, network: Network) -> Member:
         node.name, node.revision, node.phase, kind, known=seen.healthy is not None, serves=well,
         proven=well and outlook.served(node) >= network.update.soak and not ends_on_trial(outlook, network, node),
         stranded=unmanaged and node.phase == STANDBY and not network.stateful,  # another one would lack its data
+        needed=outlook.state.leaves(node.host) and needed_here(outlook, node) is not None,
     )  # fmt: skip
 
 

@@ -25,7 +25,8 @@ class Member:
 
     `serves` tells whether it is healthy now, `proven` whether it has been so for long enough, and `known` is False
     where nobody can tell. It is `stranded` while it stands by on a host that cannot admit it. One that is only
-    `presumed` to serve leaves before those that are seen to.
+    `presumed` to serve leaves before those that are seen to. One that is `needed` by a user that knows no newer ones
+    is the last to be too many.
     """
 
     name: str
@@ -37,6 +38,7 @@ class Member:
     proven: bool = True
     stranded: bool = False
     presumed: bool = False
+    needed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +166,8 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     proving = terms.paused and terms.count and any(member.revision == terms.wanted for member in keep)
     beyond = len(keep) - terms.count - (terms.surge if proving else 0)
     highest = keep[::-1]
-    surplus = sorted(highest, key=lambda one: () if terms.in_order else (one.serves, one.proven))[: max(0, beyond)]
+    order = highest if terms.in_order else sorted(highest, key=lambda one: (one.needed, one.serves, one.proven))
+    surplus = order[: max(0, beyond)]
     for member in (*sorted(leave, key=lambda one: (one.serves, not one.presumed)), *(() if leave else surplus)):
         if not member.known or (member in old and len(old) <= spared):
             continue

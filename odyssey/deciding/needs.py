@@ -92,21 +92,21 @@ def awaited(outlook: Outlook, network: Network) -> str | None:
         return f"no node of {needed} has served for long enough, which it needs"
     wanted = outlook.state.rollout(network.key).wanted
     leaving = [node for node in outlook.state.admitted(network.key) if node.revision != wanted]
-    return untold(outlook, network, leaving) or _unaware(outlook, network, leaving)
+    return untold(outlook, network, leaving) or unaware(outlook, network, leaving)
 
 
-def _unaware(outlook: Outlook, network: Network, leaving: Iterable[NodeState]) -> str | None:
-    """Why an update waits for a user whose onChange fails: it would lose the last nodes that it knows.
+def unaware(outlook: Outlook, network: Network, leaving: Iterable[NodeState], *, moved: bool = False) -> str | None:
+    """Why nodes stay for a user whose onChange fails: it would lose the last ones that it knows.
 
-    Not for one of another platform, which could so stop every update; nor for one that is being updated itself, which
-    may be the remedy and wait for this one.
+    Not for one of another platform, which could so stop every update; nor for one that is being updated itself, or
+    `moved` as they are, which may be the remedy and wait for these.
     """
     state = outlook.state
     if all(ails(outlook, node) for node in leaving):
         return None
     for user in state.addressing(network):
         stays = user.platform == network.platform and not state.rollout(user.key).moving
-        if stays and outlook.sees(user).unaware and not ails(outlook, user):
+        if stays and outlook.sees(user).unaware and not ails(outlook, user) and not (moved and state.leaves(user.host)):
             return f"{user.name} does not know the new nodes until its onChange succeeds"
     return None
 

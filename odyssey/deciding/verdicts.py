@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from odyssey.deciding.needs import DEATHS, HELD, ailment, ails, held_back, missing, untold
+from odyssey.deciding.needs import DEATHS, HELD, ailment, ails, held_back, missing, unaware, untold
 from odyssey.deciding.outlook import Outlook
 from odyssey.model.hosts import DRAINING
 from odyssey.model.keeping import site_name, site_text
@@ -102,7 +102,9 @@ def needed_here(outlook: Outlook, node: NodeState) -> str | None:
     state, network = outlook.state, outlook.state.network(node.key)
     if network is None or node.phase != ADMITTED or node.host not in state.present:
         return None
-    return untold(outlook, network, [node]) if state.rollout(node.key).state != UNDOING else None
+    if state.rollout(node.key).state == UNDOING:
+        return None
+    return untold(outlook, network, [node]) or unaware(outlook, network, [node], moved=True)
 
 
 def _may_recover(outlook: Outlook, node: NodeState, network: Network) -> bool:
