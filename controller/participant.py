@@ -98,7 +98,8 @@ class ControllerParticipant(Participant):
         """As ``Ledger.prepared``.  What is decided already may take the entries that are kept for repairs."""
         after, outcome = self._ledger.prepared(one, ports)
         decides = self._tenure.leads() and not tx.operation.get("catchUp")
-        if decides and (refusals := spare_refusals(self._ledger.compilation, outcome, ports)):
+        beside = [compiled for _, compiled in after.compiled] if len(after.open) > 1 else []
+        if decides and (refusals := spare_refusals(self._ledger.compilation, outcome, ports, beside)):
             raise IntentRefused(refusals)
         return after, outcome
 

@@ -23,7 +23,7 @@ from controller.profiles.base import FREE_PORTS
 
 #: Users of a switch's entries that a refusal names; the rest is counted.
 NAMED_USERS = 12
-#: Entries of a switch without groups that are kept for repairs: the ways around two failures, and a node's removal.
+#: Entries of a switch without groups that are kept for repairs: half for successors, half for a way around a failure.
 SPARE_ENTRIES = 32
 KBITS_IN_GBIT = 1_000_000
 #: The ports that are not shut, as their switches told: the speed in kbit/s, by switch and number of the port.
@@ -210,10 +210,13 @@ def capacity_refusals(
     return refusals
 
 
-def spare_refusals(old: Compilation, new: Compilation, ports: OpenPorts | None = None) -> list[Refusal]:
+def spare_refusals(
+    old: Compilation, new: Compilation, ports: OpenPorts | None = None, beside: Sequence[Compilation] = ()
+) -> list[Refusal]:
     """Refuse what comes and would keep some of the entries that a switch has to spare for repairs.
 
     What only goes or moves may take them, for prefixes change with it; so may any change while it is under way.
+    ``beside`` is what open transactions come to: a node takes no entry while it starts, so its later ones count.
     """
     refusals, ports = [], ports or {}
     for switch, tables in new.tables.items():
@@ -221,22 +224,31 @@ def spare_refusals(old: Compilation, new: Compilation, ports: OpenPorts | None =
         if not spare or (switch in old.tables and len(tables.entries) <= len(old.tables[switch].entries)):
             continue
         fences = len(new.fences(switch, ports))
-        if (needed := len(tables.entries) + fences) > capacity - spare and _brings(old.intent, new.intent):
-            needs = f"{needed} entries are needed, and {spare} of the {capacity} (maxEntries) are kept for repairs"
+        both = [old.tables.get(switch, tables), tables]
+        promised = _needed([*both, *(one.tables[switch] for one in beside if switch in one.tables)]) - _needed(both)
+        if (needed := len(tables.entries) + fences + promised) <= capacity - spare:
+            continue
+        if (kept := _kept(old.intent, new.intent, spare)) and needed > capacity - kept:
+            needs = f"{needed} entries are needed, and {kept} of the {capacity} (maxEntries) are kept for repairs"
             shares = _shares(switch, [new], _changed_platforms(old.intent, new.intent))
             refusals.append(_too_full(switch, needs, shares, fences))
     return refusals
 
 
-def _brings(old: Intent, new: Intent) -> bool:
-    """Tell whether an intent has a node in use, policy, service, host or border that the one before has not."""
+def _kept(old: Intent, new: Intent, spare: int) -> int:
+    """Return how many spare entries are kept from the nodes in use, policies, services, hosts and borders that come.
+
+    Half of them from nodes that stood by: that is how one comes in place of another.
+    """
 
     def users(intent: Intent) -> set[object]:
         nodes = (node for node, binding in intent.bindings.items() if binding.phase is not Phase.STANDBY)
         stations = (*intent.inventory.hosts, *intent.inventory.borders) if intent.inventory is not None else ()
         return {*nodes, *intent.policies.values(), *intent.services, *stations}
 
-    return not users(new) <= users(old)
+    if not (coming := users(new) - users(old)):
+        return 0
+    return spare // 2 if coming <= old.bindings.keys() else spare
 
 
 def _too_full(switch: str, needs: str, shares: Iterable[str], fences: int) -> Refusal:

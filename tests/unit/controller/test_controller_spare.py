@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -74,3 +75,31 @@ def test_a_node_may_leave_where_that_costs_an_entry() -> None:
     after = samples.compiled(documents)
     assert len(after.tables["sw1"].entries) > fabric["switches"]["sw1"]["maxEntries"] - SPARE_ENTRIES
     assert spare_refusals(now, after) == []
+
+
+async def test_a_node_that_stands_by_may_take_half_of_them(rig: Rig) -> None:
+    """So every successor comes: of a node that is lost or ill, of a drained host, in an update and its undo."""
+    await rig.carry_out(full(single_tables.shop()))
+    with pytest.raises(Refused, match=r"entries are needed, and 16 of the \d+ \(maxEntries\) are kept"):
+        for number in range(4, 30):
+            node = f"shop-app-{number}"
+            standby = {f"binding/{node}": samples.binding(node, "shop/app", f"172.16.20.{number}", "h3", "standby")}
+            await rig.carry_out(standby)
+            await rig.carry_out({key: {**one, "phase": "admitted"} for key, one in standby.items()})
+    assert number > 5
+
+
+async def test_starts_side_by_side_do_not_take_them(rig: Rig) -> None:
+    await rig.carry_out(full(single_tables.shop(), 14))
+    prepared = []
+    for number in range(4, 12):
+        key = f"binding/shop-app-{number}"
+        dark = samples.binding(f"shop-app-{number}", "shop/app", f"172.16.20.{number}", "h3", "dark")
+        tx = rig.transaction({"dark": {key: dark}}, admit={key: {**dark, "phase": "admitted"}})
+        with suppress(Refused):
+            await rig.participant.prepare(tx)
+            prepared.append(tx)
+    for tx in prepared:
+        await rig.commit(tx, "admit")
+    switch = (await rig.ask("capacity"))["switches"]["sw2"]
+    assert prepared and switch["entries"] <= switch["capacity"] - SPARE_ENTRIES
