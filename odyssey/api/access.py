@@ -35,7 +35,14 @@ _REMAINS = {
 }
 """What a revocation does not take from a role."""
 _POSING = "if its key was stolen, switches that trust this CA take it for a controller's (docs/security.md)"
-_REMAINS |= {role: f"{_REMAINS[role]}; {_POSING}" for role in ("agent", "netconf", "names", "web")}
+
+
+def remains(role: str) -> str | None:
+    """What people are told to see to after revoking somebody of this role; None if the revocation takes all."""
+    told = _REMAINS.get(role)
+    if ROLES[role].serves and _STOLEN not in (told or ""):
+        return f"{told}; {_POSING}" if told else _POSING
+    return told
 
 
 class Access:
@@ -107,7 +114,7 @@ class Access:
         untold = await self.notices.tell()
         return {
             **self._revocations.known[subject], "connections": connections, "sessions": len(sessions),
-            "untold": untold, "remains": _REMAINS.get(subject.partition("/")[0]),
+            "untold": untold, "remains": remains(subject.partition("/")[0]),
         }  # fmt: skip
 
     async def _require_revocable(self, subject: str, *, force: bool) -> None:
