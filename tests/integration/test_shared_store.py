@@ -364,14 +364,16 @@ async def test_a_password_that_others_may_read_is_refused(tmp_path: Path) -> Non
         await Stores(tmp_path, "postgresql://db1/odyssey", password_file=file).opened()
 
 
-async def test_a_new_password_counts_without_a_restart(tmp_path: Path, url: str, guarded: PostgreSQL) -> None:
+async def test_a_new_password_counts_without_a_restart(
+    tmp_path: Path, url: str, request: pytest.FixtureRequest
+) -> None:
     if url.startswith("mongodb"):
         async with pymongo.AsyncMongoClient[dict[str, object]](url) as client:
             await client.get_default_database().command("createUser", "odyssey", pwd="p@ss/ word", roles=["readWrite"])
         url = url.replace("://", "://odyssey@")
     else:
         assert url.startswith("postgresql"), "give this store a user with the password below"
-        url = f"postgresql://odyssey@127.0.0.1:{guarded.ports[0]}/odyssey?sslmode=require"
+        url = f"postgresql://odyssey@127.0.0.1:{request.getfixturevalue('guarded').ports[0]}/odyssey?sslmode=require"
     (file := tmp_path / "password").touch(0o600)
     file.write_text("old")
     database = make_database(url, file, PATIENCE)
