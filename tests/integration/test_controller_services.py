@@ -279,13 +279,12 @@ async def until_served(address: str, nodes: set[str]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("address", "family", "count"),
-    [(SERVICE, socket.AF_INET, 3000), (SERVICE6, socket.AF_INET6, 500)],
-    ids=["IPv4", "IPv6"],
+    ("address", "family"), [(SERVICE, socket.AF_INET), (SERVICE6, socket.AF_INET6)], ids=["IPv4", "IPv6"]
 )
 async def test_connections_spread_over_the_members(
-    balanced: Controller, service_lab: Lab, address: str, family: socket.AddressFamily, count: int
+    balanced: Controller, service_lab: Lab, address: str, family: socket.AddressFamily
 ) -> None:
+    count = 500  # half of a member's share lies six standard deviations below it
     await balanced.carry_out(intent(slots_of(dict.fromkeys(MEMBERS, 1))))
     with members(family):
         await until_served(address, set(MEMBERS))
@@ -294,7 +293,7 @@ async def test_connections_spread_over_the_members(
         assert min(share.values()) > count / len(MEMBERS) / 2, share
         assert set(await asyncio.to_thread(open_many, "edge", address, 100)) == set(MEMBERS), "from outside too"
     learned = service_lab.switches["sw1"].ofctl("dump-flows", "table=21").count("cookie=0xd07")
-    assert learned >= min(100, count)
+    assert learned >= 100
     await no_drift(balanced)
 
 
