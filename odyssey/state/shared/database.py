@@ -76,7 +76,8 @@ class Database(ABC):
     """Head, entries, the newest snapshot, and the audit table.
 
     Each method connects if it must, ends in bounded time, and may raise AwayError. None holds a lock between two
-    messages: an orchestrator that freezes would keep all others out.
+    messages: an orchestrator that freezes would keep all others out. To connect is to try the members of the URL until
+    one takes writes: the opening of a store is not repeated for a command such as an import.
 
     It is made as `Kind(url, password, timeout)`, which connects to nothing and raises ValueError for a wrong `url`.
     `password()` tells the present password, or None; it may have changed when a connection is made.
