@@ -101,17 +101,9 @@ class DockerDriver(HostDriver):
         self._inside = DockerInside(engine, self._workload, self._commands, gone)
         self._volumes = Volumes(engine, owner, VolumeNotes(state_dir / "volumes"))
         self._containers = NodeContainers(
-            engine,
-            owner,
-            self._sandboxes,
-            self._files,
-            secrets,
-            self._plugs,
-            self._volumes,
-            policy,
-            stop_grace,
+            engine, owner, self._sandboxes, self._files, secrets, self._plugs, self._volumes, policy, stop_grace,
             self._inside.keep_log,
-        )
+        )  # fmt: skip
         self._on_change = OnChange(engine, self._files)
         self._listened: dict[str, frozenset[int]] = {}
         self._health_commands: dict[str, tuple[str, ...]] = {}

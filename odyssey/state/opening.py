@@ -22,7 +22,7 @@ _DATABASES = {  # by scheme: the module, which is named as its extra is, and the
     "postgresql": ("postgres", "Postgres"), "postgres": ("postgres", "Postgres"),
     "mongodb": ("mongodb", "MongoDB"), "mongodb+srv": ("mongodb", "MongoDB"),
 }  # fmt: skip
-_PASSWORD = re.compile(r"://[^/:@]*:[^?]*@|[?&]password=")
+_PASSWORD = re.compile(r"://[^/:@]*:[^?]*@|[?&;]password=")
 _FILES = re.compile(r"[?&;](sslrootcert|sslcert|sslkey|tlsCAFile|tlsCertificateKeyFile)=(?!system\b)([^&;]+)", re.I)
 _ENCRYPTED = re.compile(rb"BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: 4,ENCRYPTED")  # RFC 7468, 11; RFC 1421, 4.6.1.1
 CLUSTER = "cluster"

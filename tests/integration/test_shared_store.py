@@ -343,6 +343,7 @@ async def test_a_server_without_tls_is_refused_unless_the_url_allows_it(tmp_path
     [
         ("postgresql://odyssey:secret@db1/odyssey", "holds a password"),
         ("postgresql://db1/odyssey?user=odyssey&password=secret", "holds a password"),
+        ("mongodb://db1/odyssey?tls=true;password=secret", "holds a password"),
         ("postgresql://db1/odyssey?colour=red", "colour"),
         ("mongodb://db1/?replicaSet=rs0", "database"),
         ("mongodb://db1/odyssey?replicaSett=rs0", "Unknown option"),
