@@ -323,10 +323,10 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     phases = [node["phase"] for node in sight.nodes_of(key)]
     # It is no outage while a network wakes, or while an update replaces its only node.
     settled = sight.documents.get(f"rollout/{key}", {}).get("state", DONE) in (DONE, FAILED, PAUSED)
-    # No reason is told in the first moment of a start, nor during one that holds its network, as with volumes.
-    outage = why in ("", STARTING) and ADMITTED not in phases and scale.get("min", 1) and settled
-    if changing and FAILED_BEFORE not in why and not outage:
-        return
+    if changing and FAILED_BEFORE not in why:
+        if why.startswith(IN_WORK) or ADMITTED in phases or not (scale.get("min", 1) and settled):
+            return
+        waits = why = why and STARTING  # a start that holds its network, as with volumes, keeps the reason from before
     remedy = f"odysseyd starts them by itself; odysseyctl rollout status {key} shows how far it is"
     if "where the data is" in why or "--new-volume" in why:
         way = "inventory apply FILE that names it" if "not in the inventory" in why else "host ls; host uncordon"

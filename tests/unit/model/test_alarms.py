@@ -272,6 +272,14 @@ def test_a_slow_first_start_is_no_lost_service() -> None:
         assert one(sight(documents=none, waits=waits)).severity is severity
 
 
+@pytest.mark.parametrize("before", ["the next node is started after a pause, for 1 failed: no", "it is out of order"])
+def test_a_network_without_a_node_is_told_during_a_start_whatever_it_waited_for_before(before: str) -> None:
+    none = {key: value for key, value in documents().items() if key != "node/shop-db-1"}
+    found = one(sight(documents=none, waits={"shop/db": before}, held=frozenset({"node/shop-db-1"})))
+    assert found.severity is Severity.CRITICAL
+    assert found.text.startswith("shop/db has 0 of 1 node: new nodes get their image")
+
+
 def test_data_on_a_host_that_left_the_inventory_comes_back_by_the_inventory() -> None:
     state = documents()
     del state["node/shop-db-1"]
