@@ -305,7 +305,9 @@ def _of_cable(sight: Sight, end: str, check: str, far_switch: str) -> Iterator[F
     cable = next((one for one in sight.cables if one["at"] == end), None)
     if far_switch in sight.unused or (cable is not None and f"port/{cable['expected']}" in dead_ends(sight)):
         return
-    if cable is None or far_switch not in sight.switches.keys() - sight.away:
+    if not any(one["leads"] for one in sight.controllers):  # only the leader sends LLDP
+        yield Finding("warning", check, f"the cable of {end} was not tried", "ask again once a controller leads")
+    elif cable is None or far_switch not in sight.switches.keys() - sight.away:
         yield Finding("warning", check, f"the cable of {end} was not tried", f"first: odysseyctl doctor {far_switch}")
     elif cable["state"] == "right":
         mtu = sight.inventory["fabric"]["mtu"]

@@ -110,6 +110,13 @@ def test_a_cable_that_hears_nothing_is_a_fault_unless_its_switch_is_away() -> No
     assert [(one.result, one.text.endswith("was not tried")) for one in untried] == [("warning", True)] * 4
 
 
+def test_no_cable_is_blamed_while_no_controller_leads_and_so_none_sends_lldp() -> None:
+    seen = cluster(cable="silent", controllers=[{"name": "controller", "leads": False, "inStep": True}])
+    cause, *untried = wrong(seen)
+    assert cause.text.startswith("no controller leads")
+    assert {(one.result, one.text.endswith("was not tried")) for one in untried} == {("warning", True)}
+
+
 def test_entries_of_others_are_a_warning_unless_the_switch_is_shared() -> None:
     fabric = samples.report()
     fabric["switches"]["sw2"]["foreign"] = 1
