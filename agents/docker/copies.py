@@ -13,6 +13,7 @@ import shutil
 import socket
 import time
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from agents.docker.containers import COPIED, NETWORK, PATH, RSYNC, VOLUME, Owner
@@ -66,6 +67,8 @@ class Copies:
             raise NodeError(f"volume {name} is not here")
         users = [one.name for one in await self._volumes.release(name) if one.status != "exited"]
         if not params["final"]:
+            rehearse = partial(Rsync.sender(name).rehearse, labels=self._owner.labels(RSYNC), limits=self._limits)
+            await self._engine.run(f"make the container that reads volume {name}", rehearse)
             size = await disk_usage(found["Mountpoint"], MEASURE_SECONDS)
         elif users:
             raise NodeError(f"volume {name} is still used by {', '.join(users)}, so no copy of it would be the last")

@@ -82,8 +82,7 @@ class Rsync:
 
         Raises Unavailable, and what docker-py's `client` raises.
         """
-        name = f"{self.volume}.rsync-{uuid.uuid4().hex[:8]}"
-        client.create_container_from_config(self._config(labels, limits), name)
+        name = self._create(client, labels, limits)
         try:
             with _attached(client, name) as near:
                 client.start(name)
@@ -95,6 +94,15 @@ class Rsync:
             client.remove_container(name, force=True)
         if code not in self.good:
             raise Unavailable(f"rsync ended with {code}" + (f": {complaint}" if complaint else ""))
+
+    def rehearse(self, client: Any, labels: Mapping[str, str], limits: ExchangeLimits) -> None:
+        """Raise what keeps the container from being made: in `run`, the other end would only see it hang up."""
+        client.remove_container(self._create(client, labels, limits), force=True)
+
+    def _create(self, client: Any, labels: Mapping[str, str], limits: ExchangeLimits) -> str:
+        name = f"{self.volume}.rsync-{uuid.uuid4().hex[:8]}"
+        client.create_container_from_config(self._config(labels, limits), name)
+        return name
 
     def _config(self, labels: Mapping[str, str], limits: ExchangeLimits) -> dict[str, Any]:
         programs = [path for path in _PROGRAMS if Path(path).exists()]
