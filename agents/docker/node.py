@@ -428,6 +428,11 @@ class NodeContainers:
         found = await self._ours(name)
         if found is None:
             return NodeError(f"the container name {name} is in use by a container that is not of Odyssey; remove it")
+        if found.id not in {one["Id"] for one in await self._engine.containers(self._owner.filters())}:
+            return NodeError(
+                f"Docker has a container {name} and does not list it, as after a start on a full disk;"
+                " make room, then: systemctl restart docker"
+            )
         return NodeError(
             f"container {name} ({found.id[:12]}) of transaction {found.tx or 'unknown'} stands already and nothing that"
             f" this agent knows explains it; look at it and remove it with: docker rm -f {name}"

@@ -304,6 +304,16 @@ async def test_a_container_that_cannot_be_removed_gives_up_its_name_only_if_it_i
     assert [Listed("1", name, labels, "dead", "").is_aside for name in ("a-b-1", "a-b-1.dead-1")] == [False, True]
 
 
+async def test_a_container_that_the_engine_has_and_does_not_list_asks_for_its_restart() -> None:
+    labels, engine, other = OWNER.labels("workload", "a-b-1", "t1"), AsyncMock(), AsyncMock()
+    config, state = {"Labels": labels}, {"Status": "running"}
+    engine.inspect.return_value = {"Id": "1", "Name": "/a-b-1", "Config": config, "State": state, "HostConfig": {}}
+    nodes = NodeContainers(engine, OWNER, other, Mock(), Mock(), other, other, Policy(), 1.0, other)
+    for listed, remedy in (([{"Id": "1"}], "docker rm -f a-b-1"), ([], "systemctl restart docker")):
+        engine.containers.return_value = listed
+        assert (await nodes._in_use("a-b-1")).reason.endswith(remedy)
+
+
 async def test_a_copy_is_not_taken_for_a_renamed_container() -> None:
     labels, engine, other = OWNER.labels("workload", "a-b-1", "t1"), AsyncMock(), AsyncMock()
     engine.inspect.return_value = None
