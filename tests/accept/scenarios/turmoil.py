@@ -23,7 +23,7 @@ from typing import Any
 from controller.cables.closing import LAST_PAUSE
 from lab import Lab
 from lab.demo.load import Load
-from lab.demo.observe import WORKLOAD
+from lab.demo.observe import WORKLOAD, ObserveError
 from lab.demo.world import CtlResult, World, WorldError, until
 from rdmp.rpc import RpcError
 from tests.accept import faults
@@ -223,7 +223,7 @@ class _Run:
     async def _node(self) -> tuple[str, int] | None:
         """The name and the program of a node behind the service address; None while an engine does not tell."""
         async with self._hosts:
-            with suppress(OSError, TimeoutError, WorldError):
+            with suppress(OSError, ObserveError, WorldError):
                 found = [one for one in await self._world.containers(inspect=True) if one.role == WORKLOAD and one.pid]
                 serving = [one for one in found if one.node.startswith(f"{self._world.platform}-web-")]
                 return next(((one.node, one.pid) for one in self._chance.sample(serving, len(serving))), None)
