@@ -40,6 +40,7 @@ EXEC_POLL = 0.2  # seconds of silence after which a command's state is asked for
 EXEC_PAUSE = 0.01  # seconds between two looks at a command that has closed its output, or whose time is over
 _LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
 _GUESSED_ID = re.compile(r"(sha256:)?[0-9a-f]{1,11}")  # shorter than `docker images` shows one
+_OTHER_VERSION = re.compile(r"client version \S+ is too (old|new)")
 _PULL_CAUSES = (
     "no basic auth credentials", "unauthorized", "denied", "may require 'docker login'", "forbidden",
     "manifest unknown", "no matching manifest", "not found", "toomanyrequests", "no space left on device",
@@ -144,7 +145,17 @@ class DockerEngine:
 
     def blocking(self, what: str, call: Callable[[Any], T]) -> T:
         """As `run`, in the thread of whoever calls."""
-        return _translated(lambda: call(self._connected()), what)
+        try:
+            return _translated(lambda: call(self._connected()), what)
+        except DockerError as error:
+            if error.status != 400 or not _OTHER_VERSION.search(str(error)):
+                raise
+            # Docker was replaced by another release. A client agrees on a version only when it is made.
+            with self._connecting:
+                outdated, self._client = self._client, None
+            if outdated is not None:
+                outdated.close()
+            raise DockerError(str(error), unreachable=True) from error
 
     async def _in(self, pool: ThreadPoolExecutor, what: str, call: Callable[[Any], T]) -> T:
         loop = asyncio.get_running_loop()
