@@ -276,6 +276,7 @@ _ULIMITS = {"core": 0}
 """Docker's unit hands on no limit, so each crash would write its memory to the disk."""
 
 _MIB = 1024 * 1024
+_LEAST_CPUS = 0.01  # Linux takes no quota below 1 ms (sched-bwc.rst), and Docker's period is 100 ms
 _PID_MAX = 1 << 22  # PID_MAX_LIMIT of Linux (proc(5)): a control group takes no higher limit
 
 
@@ -355,7 +356,7 @@ def _limits(spec: NodeSpec) -> dict[str, int]:
         # Swap included, so that a node never swaps.
         limits["Memory"] = limits["MemorySwap"] = spec.memory_mib * _MIB
     if spec.cpus is not None:
-        limits["NanoCpus"] = round(spec.cpus * 1_000_000_000)
+        limits["NanoCpus"] = round(max(spec.cpus, _LEAST_CPUS) * 1_000_000_000)
     return limits
 
 

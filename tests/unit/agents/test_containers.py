@@ -338,3 +338,7 @@ def test_a_node_dumps_no_core_unless_its_network_says_so() -> None:
     assert workload()["HostConfig"]["Ulimits"] == [{"Name": "core", "Soft": 0, "Hard": 0}]
     wanted = workload(container={"ulimits": {"core": 4096}})
     assert wanted["HostConfig"]["Ulimits"] == [{"Name": "core", "Soft": 4096, "Hard": 4096}]
+
+
+def test_a_share_of_a_cpu_below_the_least_of_the_kernel_is_limited_to_that() -> None:
+    assert workload(resources={"cpus": 0.009, "memoryMiB": 64})["HostConfig"]["NanoCpus"] == 10_000_000
