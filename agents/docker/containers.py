@@ -275,6 +275,9 @@ _OPTIONS = {"user": "User", "entrypoint": "Entrypoint", "workingDirectory": "Wor
 _ULIMITS = {"core": 0}
 """Docker's unit hands on no limit, so each crash would write its memory to the disk."""
 
+UNPRUNED = {"size": "0"}
+"""Options of a volume that change nothing: it has no quota. `docker volume prune` spares one that has any option."""
+
 _MIB = 1024 * 1024
 _LEAST_CPUS = 0.01  # Linux takes no quota below 1 ms (sched-bwc.rst), and Docker's period is 100 ms
 _PID_MAX = 1 << 22  # PID_MAX_LIMIT of Linux (proc(5)): a control group takes no higher limit
@@ -397,7 +400,8 @@ def _volume(spec: NodeSpec, volume: Volume, labels: Mapping[str, str]) -> dict[s
         **({"ReadOnly": True} if volume.read_only else {}),
         # They count only where Docker makes the volume now: they tell an abort that it is of this transaction.
         "VolumeOptions": {
-            "Labels": {**labels, **owner, ROLE: VOLUME, NETWORK: spec.owner_of(volume.name), PATH: volume.path}
+            "Labels": {**labels, **owner, ROLE: VOLUME, NETWORK: spec.owner_of(volume.name), PATH: volume.path},
+            "DriverConfig": {"Options": UNPRUNED},
         },
     }
 

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from agents.docker.containers import COPIED, NETWORK, PATH, RSYNC, VOLUME, Owner
+from agents.docker.containers import COPIED, NETWORK, PATH, RSYNC, UNPRUNED, VOLUME, Owner
 from agents.docker.engine import DockerEngine, DockerError
 from agents.docker.errors import for_people
 from agents.docker.rsync import PROGRAM, Rsync
@@ -137,7 +137,9 @@ class Copies:
         if await self._engine.volume(name) is None:
             await self._volumes.erase(name)  # the note of one that somebody removed with Docker
         # One that is there stays as it is, with its labels.
-        made = await self._engine.run(f"make volume {name}", lambda client: client.create_volume(name, labels=labels))
+        made = await self._engine.run(
+            f"make volume {name}", lambda client: client.create_volume(name, driver_opts=UNPRUNED, labels=labels)
+        )
         facts = (await self._volumes.all()).get(name)
         if facts is None or not facts.unfinished or facts.network != network:
             raise NodeError(f"volume {name} is here already, with data of its own, and is not written over")

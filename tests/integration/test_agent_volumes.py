@@ -62,6 +62,7 @@ async def test_a_volume_outlives_its_node_but_not_the_abort_that_made_it(host: D
     await agent.add("t1", node_spec(volume=volume))
     await write(agent, "/data/file")
     await agent.commit(agent.transaction("t2", operation(stop={"nodes": ["shop-app-1"]})))
+    assert not host.client.prune_volumes()["VolumesDeleted"], "as by somebody's cron job"
     again = agent.transaction("t3", operation([node_spec(volume=volume)]))
     await agent.participant.prepare(again)
     assert await read(agent, "/data/file") == "kept\n"

@@ -121,6 +121,7 @@ async def test_the_last_copy_is_the_same_in_all_that_a_program_can_see(hosts: tu
     os.utime(old.folder / "table", ns=(before.st_atime_ns, before.st_mtime_ns))
     await new.copy(old, final=True)
     await new.volumes.adopt(DATA)
+    assert not new.client.prune_volumes()["VolumesDeleted"], "as by somebody's cron job"
     assert picture(new.folder) == picture(old.folder) and not (await new.volumes.all())[DATA].unfinished
     assert (new.folder / "holes").stat().st_blocks < 100
 
