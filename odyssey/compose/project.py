@@ -208,7 +208,7 @@ class _Reader:
         found: dict[str, Json] = {}
         for name, service in (tree.value.get("services") or {}).items():
             at = ("services", name)
-            kept = {key: item for key, item in (service or {}).items() if not _reset(tree, (*at, key))}
+            kept = service or {}
             try:
                 found[name] = shapes.service(kept, lambda path: self._path(path, folder))
             except KeyError as error:
@@ -230,6 +230,7 @@ class _Reader:
         if (link := f"{tree.file} {name}") in chain:
             raise ComposeError((place, f"services.{name}.extends leads back to itself"))
         places = dict(self.places)
+        cleared = [at[2:] for at in tree.cleared if at[:2] == ("services", name) and at[2:]]
         if file:
             path = self._path(file, folder)
             if not (trees := self._trees(path)):
@@ -240,6 +241,8 @@ class _Reader:
         if other not in services:
             raise ComposeError((place, f"services.{name}.extends: there is no service {other!r} in {tree.file}"))
         base = self._extended(other, services, tree, folder, (*chain, link))
+        for inner in cleared:
+            base = without(base, inner)
         for key in base:
             self.places[("services", name, key)] = self.places[("services", other, key)]
         self.places |= {at: said for at, said in places.items() if at[:2] == ("services", name)}
@@ -250,14 +253,6 @@ class _Reader:
         if path.startswith("~"):
             path = self.variables.get("HOME", "/root") + path[1:]
         return posixpath.normpath(posixpath.join(folder, path))
-
-
-def _reset(tree: Tree, path: Path) -> bool:
-    """Whether a key stands there with ``!reset`` only to be taken away."""
-    value: Any = tree.value
-    for key in path:
-        value = value[key]
-    return path in tree.cleared and value in (None, [], {}, "")
 
 
 def _faults(project: Project) -> Iterator[tuple[Place, str]]:

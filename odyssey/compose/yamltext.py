@@ -26,6 +26,7 @@ _TRUE, _FALSE = re.compile(r"true|True|TRUE"), re.compile(r"false|False|FALSE")
 _INTEGER = re.compile(r"[-+]?(0b[01_]+|0o?[0-7_]+|0x[0-9a-fA-F_]+|0|[1-9][0-9_]*)")
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
 _TEXT = "tag:yaml.org,2002:str"
+_RESET = "!reset"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +37,7 @@ class Tree:
     value: Any
     lines: dict[Path, int] = field(default_factory=dict)
     cleared: list[Path] = field(default_factory=list)
-    """Paths with the tag ``!reset`` or ``!override``."""
+    """Paths with the tag ``!reset`` or ``!override``. What has the first is no part of `value`."""
 
     def place(self, path: Path) -> Place:
         """The line of a path, or of the nearest thing around it."""
@@ -82,7 +83,7 @@ class _Reader:
         self._seen += 1
         if self._seen > NODES_LIMIT:
             raise ComposeError((Place(self._file, line), f"has more than {NODES_LIMIT} values with its aliases"))
-        if node.tag in ("!reset", "!override"):
+        if node.tag in (_RESET, "!override"):
             tree.cleared.append(path)
         if isinstance(node, yaml.ScalarNode):
             return _scalar(node)
@@ -91,7 +92,8 @@ class _Reader:
         self._open.add(id(node))
         value: Any
         if isinstance(node, yaml.SequenceNode):
-            value = [self._value(item, (*path, index), tree) for index, item in enumerate(node.value)]
+            items = (item for item in node.value if item.tag != _RESET)
+            value = [self._value(item, (*path, index), tree) for index, item in enumerate(items)]
         else:
             value = self._mapping(node, path, tree)
         self._open.discard(id(node))
@@ -110,7 +112,9 @@ class _Reader:
             if key.value in found:
                 raise ComposeError((Place(self._file, line), f"the key {key.value!r} stands twice"))
             tree.lines[*path, key.value] = line
-            found[key.value] = self._value(value, (*path, key.value), tree)
+            said = self._value(value, (*path, key.value), tree)
+            if value.tag != _RESET:
+                found[key.value] = said
         for other in merged:
             found = dict(self._inherited(other, path, tree, found)) | found
         return found
@@ -126,6 +130,7 @@ class _Reader:
                 yield key, value
                 inner = (*path, key)
                 tree.lines.update({at: number for at, number in other.lines.items() if at[: len(inner)] == inner})
+        tree.cleared.extend(other.cleared)
 
 
 def _scalar(node: yaml.ScalarNode) -> Any:

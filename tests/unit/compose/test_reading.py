@@ -167,3 +167,28 @@ def test_a_folder_that_cannot_be_read_is_still_a_folder(
         patched.setattr(owner, call, refuse)
         found = looking()(str(tmp_path))
     assert found == Folder(None)
+
+
+def test_what_is_reset_is_gone_whatever_value_stands_there() -> None:
+    """As `docker compose config` has it, also below `extends` and through a merge key."""
+    first = """
+services:
+  base: {image: a, ports: ["80:80"], environment: {A: a, B: b}, expose: [1]}
+  more: {extends: base, ports: !reset null, expose: !override [2], environment: {A: !reset null}}
+  web: {image: a, build: ., ports: ["80:80"], environment: {A: a, B: b}, expose: [1]}
+  gone: {image: a}
+"""
+    second = """
+x-common: &common {expose: !reset null, ports: !override ["81:81"]}
+services:
+  web: {<<: *common, build: !reset null, environment: {A: !reset x}, dns: [!reset 192.0.2.1, 192.0.2.2]}
+  gone: !reset null
+"""
+    meant = """
+services:
+  base: {image: a, ports: ["80:80"], environment: {A: a, B: b}, expose: [1]}
+  more: {image: a, environment: {B: b}, expose: [2]}
+  web: {image: a, ports: ["81:81"], environment: {B: b}, dns: [192.0.2.2]}
+"""
+    look = disk({"first": first, "second": second, "meant": meant})
+    assert read(["first", "second"], look, {"A": "of the shell"}).services == read(["meant"], look, {}).services
