@@ -16,7 +16,7 @@ from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.sealing import LARGEST, checked, give
 from odyssey.cli.submit import CallOptions, require_done
 from odyssey.cli.text import document_text
-from odyssey.compose import ComposeError, Imported, Options, Project, declared, exposed, imported, read, usual_files
+from odyssey.compose import ComposeError, Imported, Options, Project, declared, exposed, imported, read
 from odyssey.model.references import registry_of
 
 
@@ -29,6 +29,7 @@ class Wanted:
     force: bool
     name: str
     profiles: Sequence[str]
+    env_files: Sequence[str]
     border: str | None
     reaches: str | None
     secrets: bool
@@ -44,9 +45,8 @@ def carry_over(app: App, wanted: Wanted) -> None:
         advice = "Say a host with a dot or a port, without https:// and a last slash: docker.io, mirror:5000"
         raise Failure(f"--registry {wanted.registry} is no registry to Docker", Exit.REFUSED, advice=advice)
     try:
-        files = wanted.files or usual_files("", look)
         environment = {**os.environ, "PWD": str(Path.cwd())}  # a project without a name is called like its folder
-        project = read(files, look, environment, wanted.profiles, wanted.name)
+        project = read(wanted.files, look, environment, wanted.profiles, wanted.name, env_files=wanted.env_files)
         to = wanted.to or f"{project.name}.json"
         border = wanted.border or _only_border(app, project)
         images = _images(app, wanted.images) if wanted.images else []

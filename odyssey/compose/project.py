@@ -58,14 +58,25 @@ def usual_files(folder: str, look: Look) -> list[str]:
 
 
 def read(
-    files: Sequence[str], look: Look, environment: Mapping[str, str], profiles: Collection[str] = (), name: str = ""
+    files: Sequence[str],
+    look: Look,
+    environment: Mapping[str, str],
+    profiles: Collection[str] = (),
+    name: str = "",
+    *,
+    env_files: Sequence[str] = (),
 ) -> Project:
-    """The project that `files` describe, the later ones on top. Raises ComposeError.
+    """The project that `files` describe, the later ones on top; without any, those of Compose. Raises ComposeError.
 
-    `environment` are the variables of the process, which count before those of the file ``.env``.
+    `environment` are the variables of the process, which count before those of `env_files`, or else of ``.env``.
     """
+    env_files = env_files or [one for one in environment.get("COMPOSE_ENV_FILES", "").split(",") if one]
+    if not files:
+        environment = _variables(env_files, "", look, environment)
+        listed = environment.get("COMPOSE_FILE", "").split(environment.get("COMPOSE_PATH_SEPARATOR") or ":")
+        files = [one for one in listed if one] or usual_files("", look)
     folder = posixpath.dirname(files[0])
-    variables = {**_dotenv(posixpath.join(folder, ".env"), look, environment), **environment}
+    variables = _variables(env_files, folder, look, environment)
     reader = _Reader(look, variables)
     found = reader.files(files, folder)
     base = posixpath.basename(posixpath.abspath(folder) if folder else variables.get("PWD", "")) or "project"
@@ -89,6 +100,16 @@ def read(
         raise ComposeError((Place(files[0]), f"all services wait for a profile: --profile {first}"))
     refuse(_faults(project))
     return project
+
+
+def _variables(env_files: Sequence[str], folder: str, look: Look, environment: Mapping[str, str]) -> dict[str, str]:
+    """`environment`, and below it what the files say, the later ones on top; without any, ``.env`` of the folder."""
+    found: dict[str, str] = {}
+    for path in env_files or [posixpath.join(folder, ".env")]:
+        if env_files and not (isinstance(file := look(path), File) and file.content is not None):
+            raise ComposeError((Place(path), "is not there, or cannot be read"))
+        found |= _dotenv(path, look, {**found, **environment})
+    return {**found, **environment}
 
 
 def _dotenv(path: str, look: Look, environment: Mapping[str, str]) -> dict[str, str]:

@@ -135,3 +135,22 @@ def test_a_second_import_tells_what_it_takes_away(ctl: Ctl, folder: Path) -> Non
     (folder / "shop.json").write_text(json.dumps(document))
     for result in (ctl(*arguments), ctl(*arguments, "--force")):
         assert result.stderr.endswith("\n  ~ $.networks.web.image\n  - $.networks.web.volumes\n")
+
+
+def test_files_and_variables_are_those_that_docker_is_told_to_take(
+    ctl: Ctl, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def image(*more: str) -> object:
+        result = ctl("platform", "import", "--border", "edge", "--to", "-", *more)
+        return json.loads(result.stdout)["networks"]["web"]["image"] if result.exit_code == 0 else result.stderr
+
+    (folder / "live.yaml").write_text("services: {web: {image: 'live:${TAG:-none}'}}")
+    (folder / ".env").write_text("COMPOSE_FILE=compose.yaml:live.yaml\nTAG=1")
+    (folder / "a.env").write_text("COMPOSE_PATH_SEPARATOR=;\nCOMPOSE_FILE='compose.yaml;live.yaml'\nNEXT=2")
+    (folder / "b.env").write_text("TAG=$NEXT")
+    assert image() == "live:1"
+    assert image("compose.yaml") == "nginx"
+    assert image("--env-file", "a.env") == "live:none"
+    assert "c.env: is not there" in str(image("--env-file", "c.env"))
+    monkeypatch.setenv("COMPOSE_ENV_FILES", "a.env,b.env")
+    assert image() == "live:2"
