@@ -231,7 +231,8 @@ def _passwords(draft: Draft) -> list[str]:
     environment = draft.document.get("environment", {})
     return [
         name for name, value in environment.items()
-        if _IN_URL.search(value) or (value and _PASSWORD.search(name) and not _NO_PASSWORD.search(name))
+        if _IN_URL.search(value) or _IN_OPTION.search(value)
+        or (value and _PASSWORD.search(name) and not _NO_PASSWORD.search(name))
     ]  # fmt: skip
 
 

@@ -370,3 +370,8 @@ def test_a_project_of_which_nothing_goes_on_running_is_refused() -> None:
         made(text)
     with pytest.raises(ComposeError, match="is empty"):
         made("services:\n  a: {extends: {file: b.yaml, service: a}}", b_yaml="")
+
+
+def test_a_password_among_the_options_in_a_variable_is_told() -> None:
+    text = "services: {web: {image: a, environment: {INSTALL: --user anna --password hunter2, OPTIONS: --no-password}}}"
+    assert any("Passwords stand in the document (web INSTALL)" in step for step in made(text).report.steps)
