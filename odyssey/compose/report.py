@@ -94,7 +94,7 @@ class Report:
         found += _section("Said differently", _lines(self.of(Kind.CHANGED)))
         talks = (f"{one.client} -> {one.server} {' '.join(one.ports)}: {_because(one)}" for one in self.talks)
         found += _section("Who may connect to whom; nobody else may", talks)
-        found += _section('Closed, though Compose leaves it open ("dependsOn" opens it)', self._closed())
+        found += _section('Closed, though Compose leaves it open ("dependsOn" or --all-talk opens it)', self._closed())
         found += _section("Guessed; please look", _lines(self.of(Kind.GUESSED)))
         found += _section("Not possible, and left out", _lines(self.of(Kind.IMPOSSIBLE)))
         return found + _section("What to do next", (f"{at}. {step}" for at, step in enumerate(self.steps, 1)))
