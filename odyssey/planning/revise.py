@@ -173,6 +173,7 @@ def _change(builder: Builder, draft: Draft, network: Network, new: Revision) -> 
     rollout = now.rollout(key)
     number = _same(now, network, new)
     if number == rollout.wanted:
+        builder.notes += _unchecked(now, key, number, new)
         _refresh(now, draft, key, number, new)
         _accept(draft, key, rollout)
         return
@@ -258,6 +259,17 @@ def _same(now: Snapshot, network: Network, new: Revision) -> int | None:
         if same_image and (made.recipe, restart, made.secret_versions) == recipe and made.carries >= new.carries:
             return number
     return None
+
+
+def _unchecked(now: Snapshot, key: str, number: int, new: Revision) -> list[str]:
+    """Tell of nodes that stay healthy by a port that closes: no update finds out whether the new one is a slip."""
+    stored = now.revision(key, number)
+    if stored is None or not (stored.served and new.served and now.admitted(key)) or stored.served[0] in new.served:
+        return []
+    return [
+        f"the nodes of {key} stay, and listen on port {stored.served[0]}, which closes: "
+        f"unless they listen on {new.served[0]} too, clients are refused, and no later node becomes healthy"
+    ]
 
 
 def _refresh(now: Snapshot, draft: Draft, key: str, number: int, new: Revision) -> None:

@@ -57,3 +57,12 @@ def test_an_undo_whose_port_is_closed_has_to_serve_on_one_that_is_open_and_says_
 
 def test_a_port_that_is_opened_without_an_update_is_asked_from_then_on() -> None:
     assert asked(changing(serving("1"), serving("1", 80)), 1) == 80
+
+
+@pytest.mark.parametrize(("ports", "warns"), [((80,), True), ((80, 8080), False), ((), False)])
+def test_a_plan_warns_where_nodes_stay_and_the_port_of_their_check_gives_way(
+    ports: tuple[int, ...], warns: bool
+) -> None:
+    world = Cluster(running(serving("1", 8080))).world
+    plan = world.wish(handle(call("addPlatform", {"document": serving("1", *ports)})))
+    assert ("listen on port 8080, which closes" in " ".join(plan.notes)) == warns
