@@ -90,6 +90,8 @@ def _update(draft: Draft, value: Json, key: str) -> None:
         found["soak"] = shapes.seconds(value["monitor"])
     if value.get("failure_action") == "pause":
         found["onFailure"] = "pause"
+    if "delay" in value:
+        draft.changed(f"{key}.delay", 'left out: "soak" of "update" lets each new node serve before the next one comes')
     draft.document["update"] = found
     draft.taken(key)
 

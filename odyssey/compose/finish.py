@@ -60,6 +60,10 @@ def checked(draft: Draft, talks: Talks) -> None:
         most = draft.document.get("scale", {}).get("max", 1)
         draft.document["service"] = {"slots": min(256, 1 << (most - 1).bit_length())} if most > _SLOTS else {}
         _called(draft)
+    if "health" not in draft.document and (built := dockerfile(draft)) is not None and built.checks:
+        # Compose only shows its result, so it may have failed for years; here no node would be admitted.
+        text = "the HEALTHCHECK of its Dockerfile is not run; if that passes in Docker, say"
+        draft.guessed("healthcheck", f"{text} healthcheck: {{interval: 10s}}")
     if "health" in draft.document or not ports.likely() or not used:
         return
     port, *others = ports.likely()

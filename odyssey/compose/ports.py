@@ -6,7 +6,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from odyssey.compose import shapes
 from odyssey.compose.draft import Draft
@@ -16,7 +16,7 @@ from odyssey.compose.variables import substituted
 
 PORTS_LIMIT = 64
 """Ports of one dependency."""
-_INSTRUCTION = re.compile(r"^\s*(FROM|EXPOSE|ENV|ARG|COPY|ADD)\s+(.*)$", re.IGNORECASE | re.MULTILINE)
+_INSTRUCTION = re.compile(r"^\s*(FROM|EXPOSE|ENV|ARG|COPY|ADD|HEALTHCHECK)\s+(.*)$", re.IGNORECASE | re.MULTILINE)
 _STAGE = re.compile(r"(?:--\S+\s+)*(\S+)(?:\s+AS\s+(\S+))?", re.IGNORECASE)
 _ASSIGNED = re.compile(r"(\w+)(?:=|\s+)\"?([^\s\"]*)")
 _OWN = re.compile(r"(?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1?\]|://\+):(\d{2,5})(?!\d)")
@@ -56,11 +56,15 @@ class Ports:
 
 @dataclass(frozen=True, slots=True)
 class Dockerfile:
-    """What the stages of a Dockerfile tell that lead to one of them: ports, the image at the ground, and copies."""
+    """What the stages of a Dockerfile tell that lead to one of them.
+
+    That is ports, the image at the ground, whether files are copied, and whether it has a HEALTHCHECK.
+    """
 
     ports: tuple[str, ...]
     image: str
     copies: bool
+    checks: bool = False
 
 
 def ports_of(draft: Draft, named: Sequence[str], *, asked: bool) -> Ports:
@@ -142,11 +146,13 @@ def _stages(text: str, target: str, arguments: dict[str, str]) -> Dockerfile:
                 found = stages.get(base.lower(), Dockerfile((), base, False))
             case "EXPOSE":
                 ports = _filled(rest, variables).split()
-                found = Dockerfile((*found.ports, *_exposed(ports)), found.image, found.copies)
+                found = replace(found, ports=(*found.ports, *_exposed(ports)))
             case "ENV" | "ARG":
                 variables |= {**dict(_ASSIGNED.findall(_filled(rest, variables))), **arguments}
+            case "HEALTHCHECK":
+                found = replace(found, checks=rest.strip().upper() != "NONE")
             case _:
-                found = Dockerfile(found.ports, found.image, True)
+                found = replace(found, copies=True)
         stages[name or str(len(stages))] = found
     return found
 

@@ -9,7 +9,7 @@ import schemas
 from odyssey.compose import Kind, Options
 from odyssey.compose.images import known
 from tests.bench.composing import planned
-from tests.unit.compose.support import SHOP, Json, made, networks, service
+from tests.unit.compose.support import SHOP, Json, made, networks, service, told
 
 
 @pytest.mark.parametrize(
@@ -142,3 +142,16 @@ def test_what_is_made_fits_the_schema_and_plans() -> None:
 def test_a_reservation_that_becomes_a_limit_is_told() -> None:
     found = made("services:\n  app: {image: app, deploy: {resources: {reservations: {cpus: '0.25'}}}}")
     assert any("is its limit, too" in note.text for note in found.report.of(Kind.CHANGED))
+
+
+@pytest.mark.parametrize(
+    ("check", "said", "is_told"),
+    [("CMD probe", "", True), ("NONE", "", False), ("CMD probe", "healthcheck: {interval: 10s}", False)],
+)
+def test_a_check_of_the_dockerfile_that_is_not_run_is_told(check: str, said: str, is_told: bool) -> None:
+    guessed = told(f"build: .\n    {said}", Kind.GUESSED, Dockerfile=f"FROM demo\nHEALTHCHECK {check}\nEXPOSE 80\n")
+    assert ("HEALTHCHECK of its Dockerfile is not run" in guessed) == is_told
+
+
+def test_the_delay_of_an_update_is_told_as_left_out() -> None:
+    assert "update_config.delay: left out" in told("deploy: {update_config: {delay: 10s}}", Kind.CHANGED)
