@@ -337,7 +337,11 @@ class _Handler(GuardedHandler):
             dialogue(self.connection)
 
     def _send(self, parcel: Parcel) -> None:
-        """Send in chunks, so that the other end knows whether it got all (RFC 9112, 7.1)."""
+        """Send in chunks, so that the other end knows whether it got all (RFC 9112, 7.1).
+
+        It ends once that host is revoked: by reading slowly it could keep the places of all others.
+        """
+        asker = peer_certificate(self.connection)
         self.send_response(HTTPStatus.OK)
         self.send_header("Content-Type", "application/octet-stream")
         self.send_header("Transfer-Encoding", "chunked")
@@ -346,6 +350,7 @@ class _Handler(GuardedHandler):
         try:
             with contextlib.closing(parcel.chunks) as chunks:
                 for chunk in chunks:
+                    self.server.revoked.check(asker)
                     self.wfile.write(b"%x\r\n%b\r\n" % (len(chunk), chunk))
             self.wfile.write(b"0\r\n\r\n")
         except OSError:

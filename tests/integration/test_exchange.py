@@ -10,11 +10,12 @@ import json
 import shutil
 import subprocess
 import tarfile
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Generator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -23,11 +24,12 @@ from agents.docker.containers import SANDBOX_IMAGE, Owner
 from agents.docker.engine import DockerEngine
 from agents.docker.images import KEPT, Images
 from agents.driver import NodeError
-from agents.exchange import Exchange, ExchangeLimits
+from agents.exchange import Exchange, ExchangeLimits, Parcel, Source, Unavailable
 from agents.secrets import Secrets
 from agents.vault import Vault
 from odyssey.security.ca import CertificateAuthority
 from rdmp.enrolment import pki_files
+from rdmp.revocation import Revoked
 from rdmp.rpc import RpcError
 from rdmp.tls import Identity
 from tests.integration.agent_support import CLUSTER, HOST, WEB, DockerHost, two_engines
@@ -322,3 +324,28 @@ async def test_a_tag_is_pulled_anew_and_means_here_what_it_meant(stores: tuple[S
         old = has.identity(reference)
         assert (await has.ask("image_pull", reference=reference, login=login))["image"] == pushed
         assert has.identity(reference) == old != pushed
+
+
+async def test_a_host_that_is_revoked_gets_no_more_and_keeps_no_place(
+    authority: CertificateAuthority, tmp_path: Path
+) -> None:
+    revoked, ends = Revoked(), []
+    for name in ("h1", "h2"):
+        authority.issue("agent", name, tmp_path / name)
+        files = pki_files(tmp_path / name)
+        ends.append(Exchange(files.identity(), files, ExchangeLimits(), revoked if name == "h1" else None))
+
+    def parts() -> Generator[bytes, None, None]:
+        yield b"before"
+        revoked.replace([{"subject": "agent/h2", "series": "1", "before": 2**40}])
+        yield b"after"
+
+    for end in ends:
+        end.offer("things", lambda *_: Parcel(0, parts()))
+    ends[0].open(("127.0.0.1", 0))
+    source = Source.parse({"host": "h1", "address": ends[0].address})
+    try:
+        with pytest.raises(Unavailable, match="IncompleteRead"):
+            await ends[1].receive(source, "/things/a", lambda _, parcel: list(parcel.chunks), AsyncMock())
+    finally:
+        await asyncio.gather(*(one.close() for one in ends))
