@@ -59,7 +59,7 @@ def device_faults(inventory: Inventory) -> tuple[Fault, ...]:
     """What an inventory lacks for the switches that it wants configured by NETCONF."""
     switches = list(_managed(inventory, able=False))
     found = itertools.chain.from_iterable(_faults(inventory, switch) for switch in switches)
-    return by_path([*found, *_address_faults(inventory, switches)])
+    return by_path([*found, *_address_faults(inventory, switches), *_owner_faults(inventory)])
 
 
 def vlan_name(platform: str, network: str) -> str:
@@ -208,6 +208,14 @@ class _Device:
             found[f"border-{name}"] = sorted(map(str, prefixes))
         used = {use.acl for use in self._uses.values()}
         return {name: prefixes for name, prefixes in found.items() if name in used}
+
+
+def _owner_faults(inventory: Inventory) -> Iterator[Fault]:
+    """Else a network that names a VLAN of somebody else, or is given it, renames it and takes it along when it goes."""
+    names = [switch.name for switch in _managed(inventory) if "openflow" not in ABLE[switch.profile]]
+    if names and inventory.fabric.owned_vlans is None:
+        expected = f"the VLANs that NETCONF may make and delete on {', '.join(names)}: none that others use there"
+        yield fault("$.fabric.owned.vlans", None, expected)
 
 
 def _address_faults(inventory: Inventory, switches: Iterable[Switch]) -> Iterator[Fault]:

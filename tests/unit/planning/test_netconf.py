@@ -31,7 +31,7 @@ def managed(profile: str = "nexus9000", hosts: int = 2, **fabric: Any) -> Json:
     document["fabric"]["switches"]["sw1"] |= {
         "management": ACCESS, "ports": {str(number): {"name": name} for number, name in names.items()}
     }  # fmt: skip
-    document["fabric"] |= fabric
+    document["fabric"] |= {"owned": {"vlans": [{"from": 2, "to": 4000}]}, **fabric}
     for host in document["hosts"].values():
         for item in host["attachments"]:
             item["tagged"] = True
@@ -57,7 +57,9 @@ def operations(planned: Plan) -> list[tuple[str, Json]]:
 
 
 def test_a_document_has_every_port_with_what_it_is_there_for() -> None:
-    document = device_documents(world(managed(), (1, "app"), (2, "db")))["device/sw1"]
+    stored = managed()
+    del stored["fabric"]["owned"]
+    document = device_documents(world(stored, (1, "app"), (2, "db")))["device/sw1"]
     assert document["vlans"] == {"101": "shop-app", "102": "shop-db", "4000": "odyssey-transit"}
     assert document["owned"] == {
         "vlans": [{"from": number, "to": number} for number in (101, 102, 4000)],
@@ -79,6 +81,13 @@ def test_what_may_carry_nothing_yet_is_shut() -> None:
     assert document["ports"]["eth1/1"]["enabled"] is False and "trunk" not in document["ports"]["eth1/1"]
     assert document["ports"]["eth1/201"]["enabled"] is False
     assert document["ports"]["eth1/101"]["trunk"] == [4000]
+
+
+@pytest.mark.parametrize(("profile", "paths"), [("nexus9000", ["$.fabric.owned.vlans"]), ("alliedtelesis", [])])
+def test_whoever_has_vlans_made_and_deleted_says_which(profile: str, paths: list[str]) -> None:
+    document = managed(profile)
+    del document["fabric"]["owned"]
+    assert [one.path for one in device_faults(Inventory.parse(document))] == paths
 
 
 def test_the_owned_ranges_are_those_of_the_inventory() -> None:

@@ -50,7 +50,7 @@ def worlds(draw: st.DrawFn) -> Snapshot:
             item["tagged"] = draw(st.booleans())
     more = {
         "controllers": draw(maybe(st.just([{"address": "192.0.2.1", "port": 6653}]))),
-        "owned": draw(maybe(st.just({"vlans": [{"from": 2, "to": 4000}]}))),
+        "owned": {"vlans": [{"from": 2, "to": 4000}]},
     }
     fabric |= {name: value for name, value in more.items() if value is not None}
     if (vlan := draw(maybe(st.integers(200, 299)))) is not None:
