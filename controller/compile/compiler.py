@@ -236,7 +236,7 @@ def spare_refusals(
 
 
 def _kept(old: Intent, new: Intent, spare: int) -> int:
-    """Return how many spare entries are kept from the nodes in use, policies, services, hosts and borders that come.
+    """Return how many spare entries are kept from nodes in use, networks, policies, services and stations that come.
 
     Half of them from nodes that stood by: that is how one comes in place of another.
     """
@@ -244,7 +244,7 @@ def _kept(old: Intent, new: Intent, spare: int) -> int:
     def users(intent: Intent) -> set[object]:
         nodes = (node for node, binding in intent.bindings.items() if binding.phase is not Phase.STANDBY)
         stations = (*intent.inventory.hosts, *intent.inventory.borders) if intent.inventory is not None else ()
-        return {*nodes, *intent.policies.values(), *intent.services, *stations}
+        return {*nodes, *intent.networks.values(), *intent.policies.values(), *intent.services, *stations}
 
     if not (coming := users(new) - users(old)):
         return 0

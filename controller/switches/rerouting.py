@@ -14,6 +14,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 
 from controller.compile.compiler import Compilation, Fences, OpenPorts, fenced, rerouted
+from controller.compile.room import fitted
 from controller.entries.flows import COOKIE_OWNER_MASK
 from controller.intent.fabric import SwitchPort
 from controller.intent.topology import avoidable
@@ -64,7 +65,10 @@ class Rerouting:
         if known is None or known[0] is not intended or known[1] != unused:
             down, avoided, fences = unused
             around = rerouted(intended, down, avoided) if down or avoided else intended
-            known = self._known = (intended, unused, fenced(around, fences))
+            target, kept = fitted(fenced(around, fences), intended)
+            for name, policies in kept.items():
+                _log.warning("switch %s is full: no ways around what is down for %s", name, ", ".join(policies))
+            known = self._known = (intended, unused, target)
         return known[2]
 
     def guarded(self) -> OpenPorts:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from controller.compile.compiler import Compilation
+from controller.compile.room import room_for
 from controller.entries.changes import Change
 from controller.entries.flows import TableSet
 from controller.entries.parts import Parts, aligned
@@ -101,7 +102,7 @@ class Update:
 
     async def run(self, staging: Staging, applied: Callable[[Intent], None]) -> dict[str, str]:
         """Carry it out, tell ``applied``, and read back; returns what failed, by switch."""
-        await self._everywhere(self._connections, lambda name: self._connections[name].ensure_known())
+        await self._everywhere(self._connections, self._make_room)
         ready = [name for name in self._connections if name not in self._failed]
         before = {name: await self._held(name) for name in ready}
         target, staged = self._target, staging.rounds(before, self._target)
@@ -117,6 +118,11 @@ class Update:
         await self._everywhere(self._unfailed(ready), self._confirm)
         await self._everywhere(self._unfailed(ready), self._set_ports)
         return self._failed
+
+    async def _make_room(self, name: str) -> None:
+        if first := room_for(self._target, name, await self._connections[name].ensure_known()):
+            _log.warning("switch %s is full: %d entries go before those that take their place come", name, len(first))
+            await self._apply({name: first}, name)
 
     async def _held(self, name: str) -> TableSet:
         """Return what a switch holds.

@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 from controller.compile.compiler import SPARE_ENTRIES, capacity_refusals, fenced, rerouted, spare_refusals
+from controller.entries.batches import phases
+from controller.entries.changes import FlowChange, patched
 from controller.intent.fabric import SwitchPort
 from rdmp.participant import Refused
 from tests.unit.controller import samples, single_tables
@@ -103,3 +105,70 @@ async def test_starts_side_by_side_do_not_take_them(rig: Rig) -> None:
         await rig.commit(tx, "admit")
     switch = (await rig.ask("capacity"))["switches"]["sw2"]
     assert prepared and switch["entries"] <= switch["capacity"] - SPARE_ENTRIES
+
+
+def wide(documents: dict[str, Any], clients: list[str], servers: list[str], ports: int) -> dict[str, Any]:
+    """Add a platform with one dependency of many ports, and nodes on these hosts."""
+    documents["policy/wide/a/b"] = samples.policy("wide/a", "wide/b", *(("tcp", 1000 + one) for one in range(ports)))
+    for number, (name, hosts) in enumerate((("a", clients), ("b", servers)), 10):
+        documents[f"network/wide/{name}"] = samples.network(number, f"10.0.{number}.0/24", 300 + number)
+        for last, host in enumerate(hosts, 2):
+            node = f"wide-{name}-{last}"
+            documents[f"binding/{node}"] = samples.binding(node, f"wide/{name}", f"10.0.{number}.{last}", host)
+    return documents
+
+
+async def test_changes_side_by_side_do_not_share_the_same_room(rig: Rig) -> None:
+    await rig.carry_out(full(wide(single_tables.shop(), ["h1"], ["h2"], 10), 12))
+    first, second = (
+        {f"binding/wide-{name}-9": samples.binding(f"wide-{name}-9", f"wide/{name}", f"10.0.{number}.9", host)}
+        for name, number, host in (("a", 10, "h1"), ("b", 11, "h2"))
+    )
+    await rig.participant.prepare(rig.transaction(None, admit=first))
+    with pytest.raises(Refused, match="kept for repairs"):
+        await rig.participant.prepare(rig.transaction(None, admit=second))
+
+
+def test_a_network_without_nodes_takes_none_either() -> None:
+    """Its subnet is cut out of what lies behind a border."""
+    documents = single_tables.shop()
+    documents["inventory"]["fabric"]["borders"]["edge"]["routes"] = ["0.0.0.0/0"]
+    now = samples.compiled(full(documents))
+    assert spare_refusals(now, samples.compiled(documents | {"network/a/b": samples.network(9, "10.0.0.0/24", 300)}))
+
+
+async def cabled(rig: Rig, documents: dict[str, Any]) -> None:
+    await rig.carry_out(documents)
+    inventory = samples.compiled(documents).intent.inventory
+    assert inventory is not None
+    for name, switch in rig.switches.items():
+        for port in inventory.ports(name):
+            switch.port(port, True)
+    await rig.participant.switches.bring_all()
+
+
+async def test_a_port_fails_and_comes_back_where_old_and_new_ways_do_not_fit_together(rig: Rig) -> None:
+    documents = single_tables.shop() | {"inventory": single_tables.tagged(samples.inventory(), "nexus9000")}
+    await cabled(rig, full(wide(documents, ["h1"], ["h2"], 40)))
+    switch, switches = rig.switches["sw1"], rig.participant.switches
+    for up in (False, True):
+        held, switch.writes = switch.tables, []
+        switch.port(2, up)
+        assert await switches.bring_all() == {} and switch.tables == switches.target.tables["sw1"] != held
+        for change in (one for changes in switch.writes for phase in phases(changes) for one in phase):
+            held = patched(held, [change])
+            assert len(held.entries) <= switches.target.capacity("sw1")
+        early = {one.entry.owner for one in switch.writes[0] if isinstance(one, FlowChange)}
+        assert set(map(switches.target.owner_name, early)) == {"policy/wide/a/b"}
+
+
+async def test_the_policy_whose_ways_around_do_not_fit_keeps_its_old_ones(rig: Rig) -> None:
+    await rig.connect("sw3", 3)
+    documents = full(wide(single_tables.ring(), ["h3"], ["h1", "h2"] * 4, 10))
+    await cabled(rig, documents)
+    rig.switches["sw2"].port(1, False)
+    now, found = samples.compiled(documents), rig.participant.switches.target.tables["sw3"]
+    around = rerouted(now, frozenset({SwitchPort("sw2", 1)}), frozenset()).tables["sw3"]
+    assert len(found.entries) <= now.capacity("sw3") < len(around.entries)
+    assert {now.owner_name(one.owner) for one in set(found) ^ set(around)} == {"policy/wide/a/b"}
+    assert set(found) - set(around) <= set(now.tables["sw3"])
