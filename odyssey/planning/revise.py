@@ -267,8 +267,8 @@ def _unchecked(now: Snapshot, key: str, number: int, new: Revision) -> list[str]
     if stored is None or not (stored.served and new.served and now.admitted(key)) or stored.served[0] in new.served:
         return []
     return [
-        f"the nodes of {key} stay, and listen on port {stored.served[0]}, which closes: "
-        f"unless they listen on {new.served[0]} too, clients are refused, and no later node becomes healthy"
+        f"the nodes of {key} stay as they are, while port {stored.served[0]} closes: "
+        f"unless they listen on {new.served[0]}, clients are refused, and no later node becomes healthy"
     ]
 
 

@@ -65,4 +65,10 @@ def test_a_plan_warns_where_nodes_stay_and_the_port_of_their_check_gives_way(
 ) -> None:
     world = Cluster(running(serving("1", 8080))).world
     plan = world.wish(handle(call("addPlatform", {"document": serving("1", *ports)})))
-    assert ("listen on port 8080, which closes" in " ".join(plan.notes)) == warns
+    assert ("port 8080 closes: unless they listen on 80," in " ".join(plan.notes)) == warns
+
+
+def test_the_plan_that_mends_a_slip_does_not_say_that_the_nodes_listen_on_the_wrong_port() -> None:
+    world = changing(serving("1", 8080), serving("1", 80)).world
+    plan = world.wish(handle(call("addPlatform", {"document": serving("1", 8080)})))
+    assert "listen on port 80," not in " ".join(plan.notes)
