@@ -141,7 +141,7 @@ def decide(outlook: Outlook) -> Decisions:
             waits[key] = why
             continue
         goals += _goals(outlook, network, step)
-        if (why := _waits(outlook, network, step)) is not None:
+        if (why := _waits(outlook, network, members, step)) is not None:
             waits[key] = why
     goals += _closed(outlook)
     return Decisions(tuple(goals), waits, dict(_given_up(outlook)), frozenset(_held(outlook)), needed)
@@ -165,7 +165,7 @@ def _held(outlook: Outlook) -> Iterator[str]:
             yield key
 
 
-def _waits(outlook: Outlook, network: Network, step: Move) -> str | None:
+def _waits(outlook: Outlook, network: Network, members: Sequence[Member], step: Move) -> str | None:
     """Why a network is not as wanted yet and nothing is done about it now; None if it is, or something is done."""
     key = network.key
     bound = stuck(outlook, network) if step.start or step.waits or outlook.state.rollout(key).moving else None
@@ -183,8 +183,7 @@ def _waits(outlook: Outlook, network: Network, step: Move) -> str | None:
     if step:
         return None
     proving = "its nodes have to prove themselves" if outlook.state.rollout(key).moving else None
-    drained = (node for node in outlook.state.admitted(key) if outlook.state.use(node.host).use == EMPTIED)
-    kept = next(filter(None, (needed_here(outlook, node) for node in drained)), None)
+    kept = next((needed_here(outlook, outlook.state.nodes[one.name]) for one in members if one.needed), None)
     why = held_back(outlook, network) or bound or kept or step.waits or proving
     tried = outlook.tried(key, outlook.state.rollout(key).wanted)
     if why is None or not tried.count:
@@ -310,7 +309,8 @@ def _member(outlook: Outlook, node: NodeState, network: Network) -> Member:
 
     One that its agent does not know would stay for ever so. When it shall leave, it is presumed to serve.
     """
-    seen, kind = outlook.sees(node), verdict(outlook, node).kind
+    seen, judged = outlook.sees(node), verdict(outlook, node)
+    kind = judged.kind
     unkept = node.name in outlook.unkept and seen.healthy is None
     if unkept and node.phase == ADMITTED and kind is Kind.LEAVE:
         return Member(node.name, node.revision, node.phase, kind, proven=False, presumed=True)
@@ -320,7 +320,7 @@ def _member(outlook: Outlook, node: NodeState, network: Network) -> Member:
         node.name, node.revision, node.phase, kind, known=seen.healthy is not None, serves=well,
         proven=well and outlook.served(node) >= network.update.soak and not ends_on_trial(outlook, network, node),
         stranded=unmanaged and node.phase == STANDBY and not network.stateful,  # another one would lack its data
-        needed=outlook.state.leaves(node.host) and needed_here(outlook, node) is not None,
+        needed=judged.needed,
     )  # fmt: skip
 
 

@@ -26,7 +26,7 @@ class Member:
     `serves` tells whether it is healthy now, `proven` whether it has been so for long enough, and `known` is False
     where nobody can tell. It is `stranded` while it stands by on a host that cannot admit it. One that is only
     `presumed` to serve leaves before those that are seen to. One that is `needed` by a user that knows no newer ones
-    is the last to be too many.
+    is the last to be too many, and a successor that it has already stays beside it.
     """
 
     name: str
@@ -164,7 +164,8 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     spared = 0 if terms.canary is None else max(0, terms.count - terms.canary)
     names: list[str] = []
     proving = terms.paused and terms.count and any(member.revision == terms.wanted for member in keep)
-    beyond = len(keep) - terms.count - (terms.surge if proving else 0)
+    needed = sum(member.needed for member in keep) if terms.count else 0
+    beyond = len(keep) - terms.count - (terms.surge if proving else min(terms.surge, needed))
     highest = keep[::-1]
     order = highest if terms.in_order else sorted(highest, key=lambda one: (one.needed, one.serves, one.proven))
     surplus = order[: max(0, beyond)]

@@ -29,10 +29,11 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What becomes of a node, and why, in words for people."""
+    """What becomes of a node, and why, in words for people. One that is `needed` would leave, but for a user."""
 
     kind: Kind
     reason: str
+    needed: bool = False
 
 
 def verdict(outlook: Outlook, node: NodeState) -> Verdict:
@@ -94,7 +95,7 @@ def _leaves(outlook: Outlook, node: NodeState, network: Network | None) -> Verdi
 def _elsewhere(outlook: Outlook, node: NodeState, reason: str) -> Verdict:
     """Judge a node that is only wanted on another host."""
     why = needed_here(outlook, node)
-    return Verdict(Kind.LEAVE, reason) if why is None else Verdict(Kind.KEEP, f"{reason}; {why}")
+    return Verdict(Kind.LEAVE, reason) if why is None else Verdict(Kind.KEEP, f"{reason}; {why}", needed=True)
 
 
 def needed_here(outlook: Outlook, node: NodeState) -> str | None:

@@ -1,14 +1,17 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""A host is drained, and the onChange of a node fails that uses what runs there."""
+"""A host is drained or a site is left, and the onChange of a node fails that uses what runs there."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
-from odyssey.planning.goals import HostGoal
+from odyssey.planning.goals import HostGoal, RestartGoal
+from tests.unit.deciding import test_places
 from tests.unit.deciding.cluster import WELL, Cluster
+from tests.unit.planning.wishes import apply_platform
 from tests.unit.planning.worlds import network, opening, platform, running
 
 
@@ -47,3 +50,41 @@ def test_nobody_waits_for_one_that_has_to_go_itself() -> None:
     cluster.seen["shop-lb-1"] = replace(WELL, unaware=True)
     old = drain(cluster, "shop/app"), drain(cluster, "shop/lb")
     assert {"start shop-app-2", "start shop-lb-2"} <= {one.subject for one in cluster.go(1).goals}, old
+
+
+def test_the_successor_stays_too() -> None:
+    """To withdraw it is another change, and whatever ends the wait would bring the next successor and the next wait."""
+    cluster = used()
+    drain(cluster, "shop/app")
+    while len(both := cluster.world.state.admitted("shop/app")) == 1:
+        cluster.go(1)
+    cluster.seen["shop-lb-1"] = replace(WELL, unaware=True)
+    cluster.go(6, 10)
+    assert cluster.world.state.admitted("shop/app") == both
+
+
+def test_a_node_that_keeps_to_another_site_stays_as_well_and_says_why() -> None:
+    def networks(**app: object) -> dict[str, Any]:
+        db = network(3, placement={"labels": {"site": "south"}, "keep": "site"}, stateful={"volume": "/data"})
+        return {"app": network(1, placement=app), "lb": network(2, dependsOn={"app": opening(80)}), "db": db}
+
+    cluster = test_places.cluster(**networks(labels={"site": "north"}))
+    drain(cluster, "shop/app")  # so its successor gets a lower number
+    cluster.go(6, 30)
+    (old,) = cluster.world.state.nodes_of("shop/app")
+    cluster.world.wish(apply_platform(platform(networks(keep="site"))))
+    while len(cluster.world.state.admitted("shop/app")) == 1:
+        cluster.go(1)
+    cluster.seen["shop-lb-1"] = replace(WELL, unaware=True)
+    waits = cluster.go(6, 10).waits
+    assert old in cluster.world.state.admitted("shop/app")
+    assert "shop-lb-1 does not know the new nodes" in waits.get("shop/app", "")
+
+
+def test_a_restart_of_the_user_ends_the_wait() -> None:
+    cluster = used()
+    cluster.seen["shop-lb-1"] = replace(WELL, unaware=True)
+    old = drain(cluster, "shop/app")
+    cluster.world.reach(RestartGoal("shop", "lb", 1))
+    cluster.settle(10)
+    assert not {old, "shop-lb-1"} & cluster.world.state.nodes.keys()
