@@ -114,11 +114,15 @@ class _Sorter:
             return EGRESS if egress and change.entry.key not in replaced else INGRESS
         if egress:
             return GARBAGE
-        return REVOKE if change.entry.owner in self.moved else INGRESS
+        return REVOKE if change.entry.owner in self.moved and change.entry.actions else INGRESS
 
     def _kept_of_moved(self) -> Iterator[FlowEntry]:
-        """Yield what lets in to an address that moves: it goes first and comes back once the new place is ready."""
+        """Yield what lets in to an address that moves: it goes first and comes back once the new place is ready.
+
+        The drops of its owner stay: they are all that holds the port of a border to its addresses.
+        """
         if self.moved:
             for key, entry in self.before.entries.items():
-                if entry.owner in self.moved and key in self.after.entries and not self.is_egress(entry):
+                stays = entry.owner in self.moved and key in self.after.entries
+                if stays and entry.actions and not self.is_egress(entry):
                     yield entry

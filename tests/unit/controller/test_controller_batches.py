@@ -11,7 +11,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from controller.compile.compiler import Compilation
+from controller.compile.compiler import Compilation, rerouted
 from controller.compile.evaluate import EvaluationError, Fabric, Packet, matches
 from controller.entries import texts
 from controller.entries.batches import Delivery, batches, phases
@@ -231,6 +231,17 @@ def test_planted_orders_are_found() -> None:
     old, new = splitting()
     assert breaches(old, new, phases, [0, 1, 2]) == [] and breaches(new, old, phases, [0, 1, 2]) == []
     assert breaches(old, new, deletions_first, [0, 1, 2]), "the prefix goes before its halves come"
+
+
+def test_a_border_keeps_its_fences_while_its_port_fails_and_comes_back() -> None:
+    """Where its frames were delivered they are passed on then, as if its address had a new owner."""
+    documents = single_tables.ring()
+    documents["inventory"]["fabric"]["borders"]["edge"]["ports"].append({"switch": "sw2", "port": 201})
+    up = samples.compiled(documents)
+    down = rerouted(up, frozenset({SwitchPort("sw1", 201)}), frozenset())
+    for old, new in ((up, down), (down, up)):
+        for _, change in steps(old.tables, new, phases, [0]):
+            assert isinstance(change, FlowChange) and (change.op == "+" or change.entry.actions)
 
 
 # The wire
