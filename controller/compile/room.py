@@ -9,11 +9,13 @@ the room bear the lack of it.  Their entries only let in: without some of them n
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from controller.compile.compiler import Compilation
-from controller.entries.changes import FlowChange
-from controller.entries.flows import Kind, TableSet
+from controller.entries.changes import Change, FlowChange, difference, patched
+from controller.entries.flows import FlowEntry, Kind, TableSet
+from controller.entries.rounds import Round
 
 
 def fitted(around: Compilation, intended: Compilation) -> tuple[Compilation, dict[str, list[str]]]:
@@ -39,18 +41,51 @@ def fitted(around: Compilation, intended: Compilation) -> tuple[Compilation, dic
     return Compilation(around.intent, tables), kept
 
 
-def room_for(target: Compilation, switch: str, held: TableSet | None) -> tuple[FlowChange, ...]:
-    """Return the deletions that cannot wait until the new entries stand, because both do not fit together.
-
-    They are of the policies that lose the most entries.
-    """
+def is_tight(target: Compilation, switch: str, held: TableSet | None) -> bool:
+    """Tell whether the entries that a switch is to hold fit, but not beside those that it holds."""
     if held is None or switch not in target.tables or not target.spare(switch):
+        return False
+    wanted, capacity = target.tables[switch].entries, target.capacity(switch)
+    if not len(wanted) <= capacity < len(wanted) + len(held.entries) or held.entries is wanted:
+        return False
+    return len(held.entries.keys() | wanted.keys()) > capacity
+
+
+def with_room(planned: Sequence[Round], before: Mapping[str, TableSet], target: Compilation) -> Iterator[Round]:
+    """Yield the rounds; ahead of one whose new entries do not fit, another with the deletions that cannot wait.
+
+    They are made as late as can be, for any round may be the last one.
+    """
+    changed = {switch for changes in planned for switch in changes}
+    held = {switch: before[switch] for switch in changed if is_tight(target, switch, before[switch])}
+    for changes in planned:
+        tight = held.keys() & changes.keys()
+        first = {switch: _room_for(changes[switch], held[switch], target, switch) for switch in tight}
+        if any(first.values()):
+            yield {switch: some for switch, some in first.items() if some}
+        yield changes
+        held |= {switch: patched(held[switch], (*first[switch], *changes[switch])) for switch in tight}
+    if lent := {switch: some for switch in held if (some := difference(held[switch], target.tables[switch]))}:
+        yield lent
+
+
+def _room_for(changes: Sequence[Change], held: TableSet, target: Compilation, switch: str) -> tuple[Change, ...]:
+    """Return the deletions that make room for changes.
+
+    A drop never goes early.  Where old drops are in the way, policies lend entries that stay, until the last round.
+    """
+    added = {one.entry.key for one in changes if isinstance(one, FlowChange) and one.op == "+"}
+    come = len(added - held.entries.keys())
+    if not come or (excess := len(held.entries) + come - target.capacity(switch)) <= 0:
         return ()
     wanted = target.tables[switch].entries
-    come = len(wanted.keys() - held.entries.keys())
-    if (excess := min(come, len(held.entries) + come - target.capacity(switch))) <= 0:
-        return ()
-    going = [one for one in held if one.kind is Kind.POLICY and one.actions and one.key not in wanted]
-    counts = Counter(one.owner for one in going)
-    going.sort(key=lambda one: (-counts[one.owner], one.owner, one.priority))
-    return tuple(FlowChange("-", one) for one in going[:excess])
+    going = [one for one in held if one.actions and one.key not in wanted]
+    staying = [one for one in held if one.kind is Kind.POLICY and one.key in wanted and one.key not in added]
+    found = [*_widest_first(going), *_widest_first(staying)]
+    return tuple(FlowChange("-", one) for one in found[:excess])
+
+
+def _widest_first(entries: Sequence[FlowEntry]) -> list[FlowEntry]:
+    """Sort by owner, policies before others; of one owner from below, as in any update."""
+    counts = Counter(one.owner for one in entries)
+    return sorted(entries, key=lambda one: (one.kind is not Kind.POLICY, -counts[one.owner], one.owner, one.priority))

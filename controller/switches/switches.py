@@ -16,7 +16,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
 from controller.compile.compiler import Compilation, device_faults
-from controller.compile.room import room_for
+from controller.compile.room import is_tight
 from controller.entries.flows import TableSet
 from controller.intent.fabric import Intent, Refusal
 from controller.switches.admission import Admission, Mistaken, bare, mistaken
@@ -335,7 +335,7 @@ class Switches:
             return
         async with self._updating:
             target = self._target()
-            fits = not room_for(target, connection.name, connection.known)
+            fits = not is_tight(target, connection.name, connection.known)
             if fits and connection.is_master(self._tenure) and self._are_others_right(connection, target):
                 await connection.bring_to(lambda: target.tables.get(connection.name, TableSet()))
                 return

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from controller.compile.compiler import Compilation
-from controller.compile.room import room_for
+from controller.compile.room import with_room
 from controller.entries.changes import Change
 from controller.entries.flows import TableSet
 from controller.entries.parts import Parts, aligned
@@ -102,11 +102,14 @@ class Update:
 
     async def run(self, staging: Staging, applied: Callable[[Intent], None]) -> dict[str, str]:
         """Carry it out, tell ``applied``, and read back; returns what failed, by switch."""
-        await self._everywhere(self._connections, self._make_room)
+        await self._everywhere(self._connections, lambda name: self._connections[name].ensure_known())
         ready = [name for name in self._connections if name not in self._failed]
         before = {name: await self._held(name) for name in ready}
         target, staged = self._target, staging.rounds(before, self._target)
-        for changes in staged or rounds(before, target.tables, target.is_egress, target.ending):
+        planned = staged or rounds(before, target.tables, target.is_egress, target.ending)
+        for changes in with_room(planned, before, target):
+            if changes not in planned:
+                _log.warning("switch %s is full: a round more, to make room", ", ".join(sorted(changes)))
             await self._everywhere(self._unfailed(changes), partial(self._apply, changes))
             if self._failed.keys() & changes.keys() & self._target.tables.keys():
                 for name in self._made:  # nothing was read back: the next try looks first
@@ -118,11 +121,6 @@ class Update:
         await self._everywhere(self._unfailed(ready), self._confirm)
         await self._everywhere(self._unfailed(ready), self._set_ports)
         return self._failed
-
-    async def _make_room(self, name: str) -> None:
-        if first := room_for(self._target, name, await self._connections[name].ensure_known()):
-            _log.warning("switch %s is full: %d entries go before those that take their place come", name, len(first))
-            await self._apply({name: first}, name)
 
     async def _held(self, name: str) -> TableSet:
         """Return what a switch holds.

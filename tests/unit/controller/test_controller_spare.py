@@ -4,17 +4,23 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from controller.compile.compiler import SPARE_ENTRIES, capacity_refusals, fenced, rerouted, spare_refusals
+from controller.compile.compiler import SPARE_ENTRIES, Compilation, capacity_refusals, fenced, rerouted, spare_refusals
 from controller.entries.batches import phases
 from controller.entries.changes import FlowChange, patched
+from controller.entries.flows import TableSet
 from controller.intent.fabric import SwitchPort
+from controller.switches.channel import ControllerRole
+from controller.switches.connection import SwitchConnection
+from controller.switches.update import Staging, Update
 from rdmp.participant import Refused
 from tests.unit.controller import samples, single_tables
+from tests.unit.controller.fake_switch import FakeSwitch
 from tests.unit.controller.participant_rig import ADMITTED, NEW, Rig
 
 pytest_plugins = ["tests.unit.controller.participant_rig"]
@@ -158,7 +164,8 @@ async def test_a_port_fails_and_comes_back_where_old_and_new_ways_do_not_fit_tog
         for change in (one for changes in switch.writes for phase in phases(changes) for one in phase):
             held = patched(held, [change])
             assert len(held.entries) <= switches.target.capacity("sw1")
-        early = {one.entry.owner for one in switch.writes[0] if isinstance(one, FlowChange)}
+        first = next(changes for changes in switch.writes if all(one.op == "-" for one in changes))
+        early = {one.entry.owner for one in first if isinstance(one, FlowChange)}
         assert set(map(switches.target.owner_name, early)) == {"policy/wide/a/b"}
 
 
@@ -172,3 +179,81 @@ async def test_the_policy_whose_ways_around_do_not_fit_keeps_its_old_ones(rig: R
     assert len(found.entries) <= now.capacity("sw3") < len(around.entries)
     assert {now.owner_name(one.owner) for one in set(found) ^ set(around)} == {"policy/wide/a/b"}
     assert set(found) - set(around) <= set(now.tables["sw3"])
+
+
+def tight(documents: dict[str, Any], switch: str, entries: int) -> Compilation:
+    """Compile with so little room as is left once repairs have taken theirs."""
+    documents = deepcopy(documents)
+    documents["inventory"]["fabric"]["switches"][switch]["maxEntries"] = entries
+    return samples.compiled(documents)
+
+
+async def updated(before: Compilation, target: Compilation, refusing: str = "") -> dict[str, FakeSwitch]:
+    """Run one update; the switch that is ``refusing`` fails at its first write."""
+    fakes = {name: FakeSwitch(number, tables) for number, (name, tables) in enumerate(before.tables.items())}
+    for name, fake in fakes.items():
+        await fake.take_role(ControllerRole.MASTER, 1)
+        fake.refuse = "no" if name == refusing else None
+    connections = {name: SwitchConnection(name, fake) for name, fake in fakes.items()}
+    await Update(connections, target).run(Staging(), lambda intent: None)
+    return fakes
+
+
+def most_held(held: TableSet, switch: FakeSwitch) -> int:
+    most = 0
+    for phase in (phase for changes in switch.writes for phase in phases(changes)):
+        held = patched(held, phase)
+        most = max(most, len(held.entries))
+    return most
+
+
+def split_ring() -> tuple[dict[str, Any], frozenset[SwitchPort]]:
+    """Return a ring in which a dead port splits the prefixes on sw3."""
+    return wide(single_tables.ring(), ["h3"], ["h1", "h2"] * 4, 10), frozenset({SwitchPort("sw2", 1)})
+
+
+async def test_a_switch_that_refuses_to_make_room_ends_the_update() -> None:
+    """Else its old policy would let in to the next owner of an address."""
+    old = wide(single_tables.shop(), ["h1"], ["h3"], 10)
+    new = old | {"policy/wide/a/b": samples.policy("wide/a", "wide/b", *(("tcp", 2000 + one) for one in range(10)))}
+    new["binding/wide-b-9"] = samples.binding("wide-b-9", "wide/b", "10.0.11.9", "h3")
+    before = samples.compiled(old)
+    fakes = await updated(before, tight(new, "sw1", len(before.tables["sw1"].entries) + 1), refusing="sw1")
+    assert not [one for changes in fakes["sw2"].writes for one in changes if one.op == "+"]
+
+
+async def test_nothing_goes_early_for_an_update_that_another_switch_holds_up() -> None:
+    documents = single_tables.shop() | {"inventory": single_tables.tagged(samples.inventory(), "nexus9000")}
+    before = samples.compiled(wide(documents, ["h1"], ["h2"], 40))
+    documents["binding/shop-db-9"] = samples.binding("shop-db-9", "shop/db", "172.16.30.9", "h2")
+    target = tight(documents, "sw1", len(before.tables["sw1"].entries) + 9)
+    fakes = await updated(before, rerouted(target, frozenset({SwitchPort("sw1", 2)}), frozenset()), refusing="sw2")
+    assert before.tables["sw1"].entries.keys() <= fakes["sw1"].tables.entries.keys()
+
+
+async def test_nothing_goes_early_for_ways_that_will_not_fit() -> None:
+    documents, down = split_ring()
+    before = samples.compiled(documents)
+    target = rerouted(tight(documents, "sw3", len(before.tables["sw3"].entries)), down, frozenset())
+    fakes = await updated(before, target)
+    assert any(one.op == "+" for one in fakes["sw3"].writes[0])
+
+
+async def test_old_ways_of_trunks_make_room_too() -> None:
+    documents, down = split_ring()
+    documents = {key: one for key, one in documents.items() if not key.startswith(("policy/", "expose/"))}
+    before = samples.compiled(documents)
+    room = len(rerouted(before, down, frozenset()).tables["sw3"].entries)
+    target = rerouted(tight(documents, "sw3", room), down, frozenset())
+    switch = (await updated(before, target))["sw3"]
+    assert most_held(before.tables["sw3"], switch) <= room and switch.tables == target.tables["sw3"]
+
+
+async def test_a_drop_that_goes_last_does_not_hold_up_what_fits() -> None:
+    """The fence of h2 stands until its first node of the network is delivered."""
+    before = samples.compiled(wide(single_tables.shop(), ["h1"], ["h3"], 2))
+    documents = wide(single_tables.shop(), ["h1", "h2"], ["h3"], 2)
+    room = len(samples.compiled(documents).tables["sw1"].entries)
+    target = tight(documents, "sw1", room)
+    switch = (await updated(before, target))["sw1"]
+    assert most_held(before.tables["sw1"], switch) <= room and switch.tables == target.tables["sw1"]
