@@ -17,6 +17,7 @@ CABLE_FAULTS = frozenset({"wrong", "narrow", "unexpected", "dead", "lossy"})
 """States of a cable that somebody must look at."""
 FULL_SHARE = 0.9
 """Of the entries of a switch, from which on it counts as nearly full."""
+_MAKE_ROOM = "mend the ports that are down; odysseyctl fabric capacity tells for whom the entries are"
 
 # Who decides about the switches
 
@@ -84,7 +85,13 @@ def switches(sight: Sight) -> Iterator[Alarm]:
             text = f"{name} has {plural(switch['drift'], 'difference')} from what was decided"
             yield Alarm(Severity.MINOR, subject, text, f"the controller repairs it; odysseyctl fabric diff {name}")
         entries, capacity = switch.get("entries") or 0, switch.get("capacity") or 0
-        if capacity and entries >= FULL_SHARE * capacity:
+        if capacity and switch.get("needed", 0) > capacity:
+            text = f"{name} needs {switch['needed']} entries, and {capacity} fit: changes wait while it refuses them"
+            yield Alarm(Severity.MAJOR, subject, text, _MAKE_ROOM)
+        elif stranded := switch.get("stranded"):
+            text = f"{name} has no room for ways around what is down: {named(stranded)} may lose packets"
+            yield Alarm(Severity.MAJOR, subject, text, _MAKE_ROOM)
+        elif capacity and entries >= FULL_SHARE * capacity:
             full = "nearly full" if entries < capacity else "full"
             text = f"{name} is {full}: {entries} of {capacity} entries are used"
             yield Alarm(Severity.MINOR, subject, text, "odysseyctl fabric capacity tells for whom they are")

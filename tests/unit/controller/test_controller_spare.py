@@ -257,3 +257,12 @@ async def test_a_drop_that_goes_last_does_not_hold_up_what_fits() -> None:
     target = tight(documents, "sw1", room)
     switch = (await updated(before, target))["sw1"]
     assert most_held(before.tables["sw1"], switch) <= room and switch.tables == target.tables["sw1"]
+
+
+async def test_the_report_names_who_has_no_way_around(rig: Rig) -> None:
+    await rig.connect("sw3", 3)
+    await cabled(rig, full(split_ring()[0]))
+    for up, policies in ((False, ["policy/wide/a/b"]), (True, [])):
+        rig.switches["sw2"].port(1, up)
+        told = rig.participant.switches.report()["sw3"]
+        assert told["stranded"] == policies and 0 < told["needed"] <= told["capacity"]

@@ -141,6 +141,14 @@ def test_connections_without_copies_are_minor() -> None:
         assert (found.severity, found.subject, told in found.text) == (Severity.MINOR, "switch/sw1", True)
 
 
+def test_ways_that_do_not_fit_are_major() -> None:
+    for key, value, told in (("stranded", ["policy/shop/lb/app"], "lb/app may lose"), ("needed", 1001, "needs 1001")):
+        report = samples.report(samples.shop())
+        report["switches"]["sw1"][key] = value
+        found = one(sight(fabric=report))
+        assert (found.severity, found.subject, told in found.text) == (Severity.MAJOR, "switch/sw1", True)
+
+
 def test_a_controller_that_lacks_a_switch_is_told_before_it_is_needed() -> None:
     both = [{"name": "controller", "leads": True, "reach": 2}, {"name": "controller-2", "leads": False, "reach": 1}]
     assert one(sight(controllers=both)).text.startswith("controller-2 has 1 of the 2 switches")
