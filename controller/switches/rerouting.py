@@ -47,7 +47,7 @@ class Rerouting:
         self._ports = ports
         self._bring = bring
         self._known: tuple[Compilation, _Unused, Compilation] | None = None
-        self._stranded: Mapping[str, list[str]] = {}  # of what is known
+        self._unrouted: Mapping[str, list[str]] = {}  # of what is known
         self._now: tuple[Compilation, _Unused] | None = None
         self._guarded: dict[str, list[int]] = {}  # the ports with a fence or of the inventory, the oldest first
         ports.subscribe(self._changed)
@@ -66,15 +66,15 @@ class Rerouting:
         if known is None or known[0] is not intended or known[1] != unused:
             down, avoided, fences = unused
             around = rerouted(intended, down, avoided) if down or avoided else intended
-            target, self._stranded = fitted(fenced(around, fences), intended)
-            for name, policies in self._stranded.items():
+            target, self._unrouted = fitted(fenced(around, fences), intended)
+            for name, policies in self._unrouted.items():
                 _log.warning("switch %s is full: no ways around what is down for %s", name, ", ".join(policies))
             known = self._known = (intended, unused, target)
         return known[2]
 
-    def stranded(self, switch: str) -> list[str]:
+    def unrouted(self, switch: str) -> list[str]:
         """Return the policies whose ways around what is down do not fit into a switch."""
-        return [] if self.target() is self._intended() else self._stranded.get(switch, [])
+        return [] if self.target() is self._intended() else self._unrouted.get(switch, [])
 
     def guarded(self) -> OpenPorts:
         """Return the open ports that have a fence if they are free.

@@ -481,7 +481,7 @@ class Switches:
                 "groups": len(known.groups) if known else 0,
                 "capacity": compilation.capacity(name),
                 "needed": len(compilation.tables[name].entries),
-                "stranded": self._rerouting.stranded(name),
+                "unrouted": self._rerouting.unrouted(name),
                 "foreign": connection.foreign if connection else 0,
                 "drift": connection.drift if connection else 0,
                 "certificateEnds": certificate.ends if certificate is not None else None,

@@ -88,8 +88,8 @@ def switches(sight: Sight) -> Iterator[Alarm]:
         if capacity and switch.get("needed", 0) > capacity:
             text = f"{name} needs {switch['needed']} entries, and {capacity} fit: changes wait while it refuses them"
             yield Alarm(Severity.MAJOR, subject, text, _MAKE_ROOM)
-        elif stranded := switch.get("stranded"):
-            text = f"{name} has no room for ways around what is down: {named(stranded)} may lose packets"
+        elif unrouted := switch.get("unrouted"):
+            text = f"{name} has no room for ways around what is down: {named(unrouted)} may lose packets"
             yield Alarm(Severity.MAJOR, subject, text, _MAKE_ROOM)
         elif capacity and entries >= FULL_SHARE * capacity:
             full = "nearly full" if entries < capacity else "full"

@@ -265,4 +265,4 @@ async def test_the_report_names_who_has_no_way_around(rig: Rig) -> None:
     for up, policies in ((False, ["policy/wide/a/b"]), (True, [])):
         rig.switches["sw2"].port(1, up)
         told = rig.participant.switches.report()["sw3"]
-        assert told["stranded"] == policies and 0 < told["needed"] <= told["capacity"]
+        assert told["unrouted"] == policies and 0 < told["needed"] <= told["capacity"]

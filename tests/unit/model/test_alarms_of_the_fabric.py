@@ -142,7 +142,7 @@ def test_connections_without_copies_are_minor() -> None:
 
 
 def test_ways_that_do_not_fit_are_major() -> None:
-    for key, value, told in (("stranded", ["policy/shop/lb/app"], "lb/app may lose"), ("needed", 1001, "needs 1001")):
+    for key, value, told in (("unrouted", ["policy/shop/lb/app"], "lb/app may lose"), ("needed", 1001, "needs 1001")):
         report = samples.report(samples.shop())
         report["switches"]["sw1"][key] = value
         found = one(sight(fabric=report))
