@@ -77,8 +77,7 @@ def _needed_elsewhere(sight: Sight, platform: str) -> Iterator[Alarm]:
     """What another platform does not serve: its alarms, which would tell it, are not among those of this one."""
     for name in sorted(sight.documents.get(f"platform/{platform}", {}).get("networks", {})):
         for other in _needs(sight, key := f"{platform}/{name}"):
-            wanted = sight.documents.get(network_document(other), {}).get("count")
-            if wanted and not other.startswith(f"{platform}/") and (not _serves(sight, other) or starved(sight, other)):
+            if not other.startswith(f"{platform}/") and _fails(sight, other):
                 remedy = f"ask whoever keeps that: odysseyctl status --platform {other.partition('/')[0]}"
                 yield Alarm(Severity.CRITICAL, f"network/{key}", f"{key} needs {other}, which does not serve", remedy)
 
@@ -173,8 +172,17 @@ def _has_data(network: Json) -> bool:
 
 
 def starved(sight: Sight, key: str) -> bool:
-    """Whether no node serves of something that a network needs: then it is not well because of that."""
-    return any(not _serves(sight, other) or starved(sight, other) for other in _needs(sight, key))
+    """Whether a network is not well because of something that it needs, whose alarm tells that."""
+    return any(_fails(sight, other) for other in _needs(sight, key))
+
+
+def _fails(sight: Sight, key: str) -> bool:
+    """Whether a network should serve and does not. One that is scaled to 0 has no alarm that could stand for others."""
+    return _is_wanted(sight, key) and (not _serves(sight, key) or starved(sight, key))
+
+
+def _is_wanted(sight: Sight, key: str) -> bool:
+    return bool(sight.documents.get(network_document(key), {}).get("count"))
 
 
 def _needs(sight: Sight, key: str) -> list[str]:
@@ -279,6 +287,8 @@ def _healed(sight: Sight, node: Json, *, runs: bool) -> str:
         return f"its Docker engine does not answer; on {host}: systemctl restart docker"
     if is_unkept(sight, node):
         return f"its agent does not know it: odysseyctl rollout restart {_key(node)}"
+    if gone := [other for other in _needs(sight, _key(node)) if not _is_wanted(sight, other)]:
+        return f"it needs {gone[0]}, which is scaled to 0: odysseyctl network scale {gone[0]} 1; else {look}"
     last = sight.seen(node).get("lastMishap")
     if last and last.get("ended") and sight.now - _seconds(last["when"]) < RESTART_SECONDS:
         look += f"; if a stale pid file or the like ends it again and again: odysseyctl rollout restart {_key(node)}"

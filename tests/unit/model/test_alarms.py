@@ -500,3 +500,19 @@ def test_what_a_node_prints_chooses_no_alarm_and_no_remedy(why: str, printed: st
         return [alarm.remedy for alarm in alarms_of(sight(documents=state, waits={"shop/app": why + output}))]
 
     assert remedies(f"{printed}; 1 node failed before: {printed}") == remedies("hello")
+
+
+def test_nodes_that_are_ill_for_want_of_a_network_scaled_to_0_are_told() -> None:
+    state = documents()
+    for user, needed in (("lb", "app"), ("app", "db")):
+        state["platform/shop"]["networks"][user]["dependsOn"] = {needed: {}}
+    del state["node/shop-db-1"]
+    ill = {"healthy": False}
+    agents = {f"h{n}": observed(f"h{n}", **{f"shop_app_{n}": ill, f"shop_lb_{n}": ill}) for n in (1, 2, 3)}
+    assert one(sight(documents=state, agents=agents)).subject == "network/shop/db"
+    state["network/shop/db"]["count"] = 0
+    found = one(sight(documents=state, agents=agents))
+    assert (found.severity, found.subject) == (Severity.CRITICAL, "network/shop/app")
+    assert "odysseyctl network scale shop/db 1" in found.remedy
+    assert alarms_of_platform(sight(documents=state, agents=agents), "shop") == (found,)
+    assert not alarms_of(sight(documents=state))
