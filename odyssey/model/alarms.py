@@ -35,6 +35,7 @@ from odyssey.model.sight import (
     part,
     port_subject,
     shortened,
+    way_on,
 )
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from odyssey.model.transaction_alarms import given_up, transactions
@@ -417,8 +418,7 @@ def _drains(sight: Sight) -> Iterator[Alarm]:
         host = document.removeprefix("host/")
         why = sight.hindrance(map(_key, sight.nodes_on(host)))
         if document.startswith("host/") and use["use"] == EMPTIED and why is not None:
-            way = "start that agent" if "until the agent of" in own_words(why) else "make room"
-            remedy = f"{way}, or end the drain: odysseyctl host uncordon {host}"
+            remedy = f"{way_on(why)}, or end the drain: odysseyctl host uncordon {host}"
             yield Alarm(Severity.MINOR, document, f"{host} is not empty yet: {why}", remedy)
 
 

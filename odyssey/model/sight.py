@@ -312,5 +312,11 @@ def own_words(waits: str) -> str:
     return waits
 
 
+def way_on(waits: str) -> str:
+    """What lets a drain go on that waits for this."""
+    ways = {"until the agent of": "start that agent", "until its onChange succeeds": "mend that onChange"}
+    return next((way for words, way in ways.items() if words in own_words(waits)), "make room")
+
+
 def because(reason: str) -> str:
     return f": {reason}" if reason else ""
