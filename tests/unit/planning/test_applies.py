@@ -234,3 +234,15 @@ def test_a_longer_deadline_counts_also_for_the_revision_that_an_undo_brings_back
 
     assert deadline_before(500) == 500
     assert deadline_before(5) > 5
+
+
+def test_a_plan_tells_that_another_port_is_exposed_in_place_of_the_one_that_health_asks() -> None:
+    def lb(exposed: Json, asked: int = 80) -> Json:
+        return platform({"lb": network(1, exposedTo={"edge": exposed}, health={"type": "tcp", "port": asked})})
+
+    def notes(document: Json) -> list[str]:
+        return [note for note in running(lb(opening(80))).wish(apply_platform(document)).notes if "typed" in note]
+
+    assert "tcp 8 in place of tcp 80" in notes(lb(opening(8)))[0]
+    assert "udp 80 in place of tcp 80" in notes(lb({"ports": [{"protocol": "udp", "port": 80}]}))[0]
+    assert not notes(lb(opening(80, 443))) and not notes(lb(opening(8080), asked=8080))
