@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Whom nodes keep dialling without an answer. Whether the fabric closes that to them is for odysseyd to say.
+"""Whom nodes keep dialling without an answer, and where they listen. Whether that fits is for odysseyd to say.
 
 A switch counts what it drops by network at best, and the node's own kernel knows address and port. It is looked at now
 and then, and told only to whoever asks: so a node causes no more work by dialling more.
@@ -21,11 +21,11 @@ from agents.table import NodeTable
 PAUSE = (2.0, 4.0)
 """Seconds between two looks, by chance: a program that dials in a rhythm must not always fall between them."""
 LOOKS = 4
-"""At so many looks a node has to wait for the same target until that is told."""
+"""At so many looks a node has to wait for the same target until that is told, or listen on the same ports."""
 QUIET_SECONDS = 45.0
 """A target is forgotten for which it has not waited so long."""
 TARGETS = 16
-"""That are kept of one node; the schema agent-observation allows no more."""
+"""That are kept of one node, and the ports that are told; the schema agent-observation allows no more."""
 
 Target = tuple[str, int]
 """An address and a TCP port."""
@@ -57,6 +57,7 @@ class Dials:
         self._driver = driver
         self._table = table
         self._waits: dict[tuple[str, ...], Waits] = {}
+        self._listens: dict[tuple[str, ...], tuple[frozenset[int] | None, int]] = {}  # and at how many looks in a row
         self._warned = False
 
     async def run(self) -> None:
@@ -67,25 +68,33 @@ class Dials:
 
     async def look(self) -> None:
         """Look at all once."""
-        waits = {}
+        waits, listens = {}, {}
         for node in filter(None, map(self._table.wanted, self._table.names())):
-            found, key = await self._unanswered(node.spec.node), _key(node)
+            (found, ports), key = await self._sockets(node.spec.node), _key(node)
             waits[key] = self._waits.get(key, Waits()).after(found, asyncio.get_running_loop().time())
-        self._waits = waits
+            before, looks = self._listens.get(key, (None, 0))
+            listens[key] = ports, looks + 1 if ports == before else 1
+        self._waits, self._listens = waits, listens
 
-    async def _unanswered(self, name: str) -> Collection[Target]:
+    async def _sockets(self, name: str) -> tuple[Collection[Target], frozenset[int] | None]:
         try:
-            return await self._driver.unanswered(name)
+            return await self._driver.unanswered(name), await self._driver.listening(name)
         except NodeError as error:
             if not self._warned:
                 _log.warning("whom node %s dials cannot be seen, which is told once: %s", name, error.reason)
             self._warned = True
-            return ()
+            return (), None
 
     def told(self, node: Committed) -> Mapping[str, Any]:
         """Its part of what is observed of a node."""
-        lasting = self._waits.get(_key(node), Waits()).lasting()
-        return {"unanswered": [{"address": address, "port": port} for address, port in lasting]} if lasting else {}
+        key = _key(node)
+        told: dict[str, Any] = {}
+        if lasting := self._waits.get(key, Waits()).lasting():
+            told["unanswered"] = [{"address": address, "port": port} for address, port in lasting]
+        ports, looks = self._listens.get(key, (None, 0))
+        if ports is not None and looks >= LOOKS and len(ports) <= TARGETS:
+            told["listening"] = sorted(ports)
+        return told
 
 
 def _key(node: Committed) -> tuple[str, ...]:

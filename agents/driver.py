@@ -144,6 +144,10 @@ class HostDriver(ABC):
         """Tell the addresses and TCP ports from which a node waits for the answer to a SYN at this moment."""
 
     @abstractmethod
+    async def listening(self, node: str) -> frozenset[int] | None:
+        """Tell the TCP ports on which a node listens to others; None if it has no network."""
+
+    @abstractmethod
     async def ended(self, node: str) -> str | None:
         """Tell how the node's process ended, None while it runs or is being restarted."""
 

@@ -7,10 +7,10 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from agents.connections import Connections, count
 from agents.control import ask
@@ -46,7 +46,7 @@ from agents.exits import how_ended
 from agents.files import NodeFiles, VolumeNotes
 from agents.health import Probe, probe, refuses_ipv6
 from agents.inside import Inside
-from agents.metrics.namespace import unanswered
+from agents.metrics.namespace import listening, read_tables, unanswered
 from agents.namespace import Namespace, in_thread
 from agents.network import Network, host_addresses
 from agents.nics import NicWatch
@@ -61,6 +61,7 @@ _LIVE_RESTORE = (
     "the Docker engine of this host ends its containers when it is restarted, but nodes must outlive that;"
     ' set "live-restore": true in /etc/docker/daemon.json and reload the engine'
 )
+T = TypeVar("T")
 _INFO_AGE = 60.0
 """Seconds for which the engine's version and settings are believed: to tell them it starts programs of its own."""
 _IMAGES_KEPT = 256
@@ -208,11 +209,18 @@ class DockerDriver(HostDriver):
 
     @as_node_errors
     async def unanswered(self, node: str) -> Collection[tuple[str, int]]:
+        return await self._sockets(node, unanswered) or ()
+
+    @as_node_errors
+    async def listening(self, node: str) -> frozenset[int] | None:
+        return await self._sockets(node, listening)
+
+    async def _sockets(self, node: str, read: Callable[[], T]) -> T | None:
         if (namespace := self._plugs.open_namespace(node)) is None:
-            return ()
+            return None
         with namespace:
             try:
-                return await namespace.run(unanswered)
+                return await namespace.run(read)
             except OSError as error:  # a kernel without tcp_diag would fill the log with tracebacks
                 raise NodeError(str(error)) from error
 
@@ -409,7 +417,7 @@ class DockerDriver(HostDriver):
             return Connections()
         with self._containers.open_namespace(sandbox):
             # With the namespace open the process was the sandbox's; it holds the namespace as long as it lives.
-            text = await asyncio.to_thread(_read_tables, sandbox.pid)
+            text = await asyncio.to_thread(read_tables, sandbox.pid)
         found = await asyncio.to_thread(count, text, self._listened.get(node, frozenset()), peers)
         self._listened[node] = self._listened.get(node, frozenset()) | found.listening
         return found
@@ -487,8 +495,3 @@ def _facts(workload: Listed | None, sandbox: Listed | None) -> NodeFacts:
         image_id=workload.image_id if workload else None,
         tx=labels.get(TX),
     )
-
-
-def _read_tables(pid: int) -> str:
-    tables = [Path(f"/proc/{pid}/net/{name}") for name in ("tcp", "tcp6")]
-    return "".join(path.read_text(encoding="ascii") for path in tables if path.exists())

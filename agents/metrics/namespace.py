@@ -12,10 +12,11 @@ import socket
 import struct
 from collections import Counter
 from collections.abc import Generator, Iterable
+from pathlib import Path
 
 CHUNK = 1 << 16  # bytes that are read at once
 DUMP_SECONDS = 1.0  # for the kernel to send the next part of its list of sockets
-DIALS = 256  # sockets that are read of those that wait for an answer
+DIALS = 256  # sockets that are read of those that wait for an answer, or that listen
 
 _SO_ATTACH_FILTER = 26  # asm-generic/socket.h
 _ETH_P_ALL = 3  # linux/if_ether.h
@@ -170,6 +171,13 @@ def unanswered() -> set[tuple[str, int]]:
     return found
 
 
+def listening() -> frozenset[int]:
+    """The TCP ports on which it listens to others, up to `DIALS` of them; call it inside the namespace."""
+    with contextlib.closing(_sockets(1 << _LISTEN)) as sockets:
+        found = itertools.islice(sockets, DIALS)
+        return frozenset(port for family, _, port, _, local, _ in found if not local.startswith(_LOOPBACK[family]))
+
+
 def _sockets(states: int) -> Generator[tuple[int, int, int, int, bytes, bytes], None, None]:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
         kernel.settimeout(DUMP_SECONDS)
@@ -184,3 +192,9 @@ def _sockets(states: int) -> Generator[tuple[int, int, int, int, bytes, bytes], 
                     raise OSError(-code, f"{os.strerror(-code)}; the kernel needs the module tcp_diag")
                 yield _SOCKET.unpack_from(data, at)
                 at += length
+
+
+def read_tables(pid: int) -> str:
+    """Return the tables of TCP sockets that a process sees.  Raises OSError."""
+    tables = [Path(f"/proc/{pid}/net/{name}") for name in ("tcp", "tcp6")]
+    return "".join(path.read_text(encoding="ascii") for path in tables if path.exists())

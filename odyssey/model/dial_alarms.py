@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Nodes that keep dialling what no document opens to them.
+"""Nodes that keep dialling what no document opens to them, or that do not listen where they are exposed.
 
 Agents tell for whom a node waits. That is judged by the documents alone, so it is the same for every kind of switch,
 and whoever waits for a node that drains, has gone or is dead raises nothing here.
@@ -7,6 +7,7 @@ and whoever waits for a node that drains, has gone or is dead raises nothing her
 
 from __future__ import annotations
 
+import itertools
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -18,7 +19,7 @@ from odyssey.model.naming import short_key
 from odyssey.model.platform import Network
 from odyssey.model.sight import Json, Sight
 from odyssey.model.snapshot import Snapshot
-from odyssey.model.state import DRAINING
+from odyssey.model.state import ADMITTED, DRAINING
 from rdmp.texts import named, plural
 
 DNS = L4Port("tcp", 53)
@@ -37,7 +38,10 @@ class _Closed:
 
 
 def closed_ports(sight: Sight, state: Snapshot, platform: str | None = None) -> Iterator[Alarm]:
-    """At most one alarm for each network, of one platform or of all."""
+    """At most one alarm of each kind for a network, of one platform or of all."""
+    for exposed in filter(None, map(state.network, sorted(state.networks))):
+        if exposed.exposed_to and platform in (None, exposed.platform):
+            yield from itertools.islice(_unheard(sight, exposed), 1)
     waiting: dict[str, list[Json]] = defaultdict(list)
     for node in sight.nodes:
         stays = node["phase"] != DRAINING and f"node/{node['node']}" not in sight.held
@@ -47,6 +51,21 @@ def closed_ports(sight: Sight, state: Snapshot, platform: str | None = None) -> 
         network = state.network(key)
         if network is not None and f"platform/{network.platform}" not in sight.held:
             yield from _of_network(sight, state, network, nodes)
+
+
+def _unheard(sight: Sight, network: Network) -> Iterator[Alarm]:
+    """Borders whose clients are all refused. One port that is heard is enough: a program may open others on demand."""
+    told = [sight.seen(node) for node in sight.nodes_of(network.key) if node["phase"] == ADMITTED]
+    if not told or not all(one.get("healthy") and "listening" in one for one in told):
+        return
+    heard = sorted({L4Port("tcp", port) for one in told for port in one["listening"]})
+    for border, ports in network.exposed_to.items():
+        if ports and all(port.protocol == "tcp" and port not in heard for port in ports):
+            where = f"only on {named([str(port) for port in heard])}" if heard else "on no port that others reach"
+            opened = named([str(port) for port in ports])
+            text = f"{network.key} is exposed to {border} on {opened}, but listens {where}"
+            remedy = f"correct exposedTo.{border} and apply, or let the program listen there, on all its addresses"
+            yield Alarm(Severity.MAJOR, f"network/{network.key}", text, remedy)
 
 
 def _of_network(sight: Sight, state: Snapshot, network: Network, nodes: list[Json]) -> Iterator[Alarm]:

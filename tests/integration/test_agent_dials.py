@@ -9,7 +9,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from agents.metrics.namespace import DIALS, unanswered
+from agents.metrics.namespace import DIALS, listening, unanswered
 from tests.integration.agent_support import inside, run
 
 
@@ -34,6 +34,11 @@ def test_targets_of_both_families_are_found_up_to_a_limit() -> None:
         for address in ("192.0.2.2", "::ffff:192.0.2.3", "fd00::2"):
             dial(address, 5432)
         assert unanswered() == {("192.0.2.2", 5432), ("192.0.2.3", 5432), ("fd00::2", 5432)}
+        run("ip", "-n", name, "link", "set", "lo", "up")
+        for port, address in enumerate(("0.0.0.0", "::", "192.0.2.1", "127.0.0.1", "::1"), 80):
+            family = socket.AF_INET6 if ":" in address else socket.AF_INET
+            stack.enter_context(socket.create_server((address, port), family=family))
+        assert listening() == {80, 81, 82}
         for port in range(DIALS):
             dial("192.0.2.2", 1 + port)
         assert len(unanswered()) == DIALS

@@ -327,7 +327,7 @@ def _make_way(builder: Builder, leaving: Collection[str]) -> None:
 
 
 def _mistyped(before: Platform | None, wanted: Platform) -> Iterator[str]:
-    """Ports that a border gets in place of the one where nodes are known to listen: no alarm tells of its clients."""
+    """Ports that a border gets in place of the one where nodes are known to listen."""
     for name, network in wanted.networks.items():
         if before is None or name not in before.networks or "port" not in network.health:
             continue
@@ -336,4 +336,4 @@ def _mistyped(before: Platform | None, wanted: Platform) -> Iterator[str]:
             had = before.networks[name].exposed_to.get(border, ())
             if asked in had and asked not in ports and (new := [str(port) for port in ports if port not in had]):
                 text = f"{network.key} is exposed to {border} on {listed(new)} in place of {asked}"
-                yield f"{text}, where its health check says that it listens; if that is mistyped, no alarm will tell"
+                yield f"{text}, where its health check says that it listens; if that is mistyped, clients are refused"

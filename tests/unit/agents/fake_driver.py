@@ -121,6 +121,9 @@ class FakeDriver(HostDriver):
     async def unanswered(self, node: str) -> Collection[tuple[str, int]]:
         return ()
 
+    async def listening(self, node: str) -> frozenset[int] | None:
+        return None
+
     async def ended(self, node: str) -> str | None:
         return None if node in self.standing else "its container has gone"
 

@@ -51,3 +51,14 @@ async def test_a_kernel_that_does_not_tell_is_logged_once(
     for _ in range(2):
         await stage.participant.dials.look()
     assert caplog.text.count("no tcp_diag") == 1
+
+
+async def test_where_a_node_listens_is_told_once_that_lasts(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    looks = [frozenset(), *[frozenset({80})] * LOOKS, *[frozenset(range(TARGETS + 1))] * LOOKS]
+    monkeypatch.setattr(stage.driver, "listening", AsyncMock(side_effect=looks))
+    await stage.add("t1")
+    for number in range(len(looks)):
+        await stage.participant.dials.look()
+        seen = await stage.participant.observe()
+        schemas.check("agent-observation", seen)
+        assert seen["nodes"]["shop-app-3"].get("listening") == ([80] if number == LOOKS else None)

@@ -11,7 +11,7 @@ from odyssey.model.dial_alarms import closed_ports
 from odyssey.model.sight import Sight
 from odyssey.model.snapshot import Snapshot
 from tests.unit.planning.wishes import apply_platform
-from tests.unit.planning.worlds import network, opening, platform, running
+from tests.unit.planning.worlds import Json, network, opening, platform, running
 
 
 @pytest.fixture(scope="module")
@@ -61,3 +61,23 @@ def test_nothing_is_told_of_what_changes_or_drains_nor_to_another_platform(state
     assert list(closed_ports(sight, state, "shop")) and not list(closed_ports(sight, state, "bank"))
     assert not list(closed_ports(replace(sight, documents=draining), state))
     assert not list(closed_ports(replace(sight, held=frozenset({"platform/shop"})), state))
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "text"),
+    [
+        ([8080], [8080], "on tcp 80, tcp 443, but listens only on tcp 8080"),
+        ([], [], "but listens on no port that others reach"),
+        ([8080], [443], None),
+        ([8080], None, None),
+    ],
+)
+def test_no_exposed_port_is_listened_on(first: list[int], second: list[int] | None, text: str | None) -> None:
+    state = running(platform({"lb": network(1, count=2, exposedTo={"edge": opening(80, 443)})})).state
+    agents: dict[str, Json] = {}
+    for node, ports in zip(state.nodes_of("shop/lb"), (first, second), strict=True):
+        told = {"healthy": True} | ({} if ports is None else {"listening": ports})
+        agents.setdefault(node.host, {"nodes": {}})["nodes"][node.name] = told
+    sight = Sight(0, state.documents(), agents=agents)
+    assert [one.text[-len(text or "") :] for one in closed_ports(sight, state)] == ([text] if text else [])
+    assert not list(closed_ports(sight, state, "bank"))
