@@ -129,7 +129,9 @@ class _Run:
             self._note(f"{one.begun - begun:.1f} to {one.ended - begun:.1f} s: {name} was reset: {reasons}")
         if (kept := sum("kept" in name for name, _ in resets)) > 2 + RESETS_A_MINUTE * self._options.minutes:
             self._violations.append(f"{kept} kept connections were reset: do switches get their copies?")
+        await self._world.settled()  # a host that has just booted is yet to connect, and then to stop its old nodes
         await self._apply(count=2, extra=False)
+        await self._world.settled()
         self._violations += [f"half done: {text}" for text in await self._world.half_done()]
         await self._world.ctl("platform", "rm", self._world.platform, "--yes")
         measured = {
