@@ -145,7 +145,7 @@ class HostDriver(ABC):
 
     @abstractmethod
     async def listening(self, node: str) -> frozenset[int] | None:
-        """Tell the TCP ports on which a node listens to others; None if it has no network."""
+        """Tell the TCP ports on which a node listens to others; None if that cannot be told."""
 
     @abstractmethod
     async def ended(self, node: str) -> str | None:

@@ -171,11 +171,13 @@ def unanswered() -> set[tuple[str, int]]:
     return found
 
 
-def listening() -> frozenset[int]:
-    """The TCP ports on which it listens to others, up to `DIALS` of them; call it inside the namespace."""
+def listening() -> frozenset[int] | None:
+    """The TCP ports on which it listens to others, None with over `DIALS` sockets; call it inside the namespace."""
     with contextlib.closing(_sockets(1 << _LISTEN)) as sockets:
-        found = itertools.islice(sockets, DIALS)
-        return frozenset(port for family, _, port, _, local, _ in found if not local.startswith(_LOOPBACK[family]))
+        found = list(itertools.islice(sockets, DIALS + 1))
+    if len(found) > DIALS:  # with SO_REUSEPORT, those of one port could hide all others
+        return None
+    return frozenset(port for family, _, port, _, local, _ in found if not local.startswith(_LOOPBACK[family]))
 
 
 def _sockets(states: int) -> Generator[tuple[int, int, int, int, bytes, bytes], None, None]:
