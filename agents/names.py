@@ -13,6 +13,7 @@ FORMER_HOSTNAME = "node"  # of every node that an earlier version of the agent s
 SIZE = 4096
 """Bytes of each file, always: so one write replaces what a reader sees, and never leaves an end of what was there."""
 
+_NOWHERE = "255.255.255.255"  # the kernel refuses a connection to it at once; one to 0.0.0.0 would lead to the node itself
 _LEFT_OUT = "# {} more names do not fit here: /run/odyssey/neighbours.json has all\n"
 _NOBODY = "# Nothing is resolved here: the nodes this one may use stand in /etc/hosts\n"
 _RESOLVER = "nameserver {}\noptions timeout:1 attempts:2\n"
@@ -24,7 +25,8 @@ def hosts(node: str, platform: str, network: str, addresses: Iterable[str], neig
     """The /etc/hosts of a node (hosts(5)); `addresses` are its own.
 
     A network of its platform is called ``db`` and ``db.shop``, one of another platform ``db.data``, and ``db`` where
-    nothing else has that name. Each means the service address of the network, else all of its nodes.
+    nothing else has that name. Each means the service address of the network, else all of its nodes. While it has
+    neither, ``db.shop`` leads nowhere for a node with a resolver: in the world it may be somebody's domain.
     """
     own = f"{network} {network}.{platform}"
     lines = ["127.0.0.1 localhost", *(f"{address} {node} {FORMER_HOSTNAME} {own}" for address in addresses)]
@@ -36,9 +38,11 @@ def hosts(node: str, platform: str, network: str, addresses: Iterable[str], neig
         if "service" in entry:
             firsts += [f"{address} {names}" for address in entry["service"].values()]
             nodes += [f"{address} {name}" for name, address in found]
-        else:
+        elif found:
             for name, address in found:
                 (firsts if name == found[0][0] else networks).append(f"{address} {names} {name}")
+        elif "resolver" in neighbours:
+            firsts.append(f"{_NOWHERE} {names.split()[-1]}")
     peers = [f"{address} {own} {name}" for name, address in _nodes(neighbours.get("peers", {"nodes": ()}))]
     return _filled([*lines, *firsts, *networks, *peers, *nodes])
 

@@ -36,6 +36,12 @@ def test_a_network_of_another_platform_has_the_short_name_only_where_it_is_free(
     assert lines({"dependencies": {"data/db": theirs, "db": own}})[1] == "10.0.1.2 db.data data-db-1"
 
 
+def test_the_world_is_not_asked_for_a_dependency_without_nodes() -> None:
+    empty: Json = {"dependencies": {"db": {"nodes": []}, "cloud/api": {"nodes": []}}}
+    assert lines({**empty, "resolver": "203.0.113.53"}) == ["255.255.255.255 db.shop", "255.255.255.255 api.cloud"]
+    assert lines(empty) == []
+
+
 def test_a_network_finds_itself() -> None:
     assert hosts("shop-app-1", "shop", "app", ["172.16.20.2"], NOBODY).split(b"\n")[1].decode() == (
         "172.16.20.2 shop-app-1 node app app.shop"
