@@ -13,7 +13,7 @@ FORMER_HOSTNAME = "node"  # of every node that an earlier version of the agent s
 SIZE = 4096
 """Bytes of each file, always: so one write replaces what a reader sees, and never leaves an end of what was there."""
 
-_NOWHERE = "255.255.255.255"  # the kernel refuses a connection to it at once; one to 0.0.0.0 would lead to the node itself
+_NOWHERE = "255.255.255.255"  # the kernel refuses a connection at once; one to 0.0.0.0 would reach the node itself
 _LEFT_OUT = "# {} more names do not fit here: /run/odyssey/neighbours.json has all\n"
 _NOBODY = "# Nothing is resolved here: the nodes this one may use stand in /etc/hosts\n"
 _RESOLVER = "nameserver {}\noptions timeout:1 attempts:2\n"
