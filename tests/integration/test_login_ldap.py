@@ -139,6 +139,7 @@ async def test_leaving_a_group_counts_in_a_session_and_ends_what_it_allowed(site
     ("", "", "nobody with uid=alice"), ("userAccountControl", "514", "disabled"), ("nsAccountLock", "TRUE", "disabled"),
     ("pwdAccountLockedTime", "000001010000Z", "disabled"), ("employeeType", "former", "does not match"),
     ("accountExpires", "133000000000000000", "disabled"), ("krbPrincipalExpiration", "20200101000000Z", "disabled"),
+    ("userAccountControl", "-2147483134", "disabled"),
 ])  # fmt: skip
 async def test_the_certificate_of_somebody_who_left_counts_no_more(
     slapd: Slapd, attribute: str, value: str, told: str

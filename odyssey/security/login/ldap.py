@@ -40,7 +40,8 @@ MESSAGE_BYTES = 2**16
 NESTING = 8
 """So deep groups may stand in groups."""
 _DISABLED = {
-    "userAccountControl": lambda value: value.isdigit() and int(value[:20]) & 2,  # Active Directory: ACCOUNTDISABLE
+    # Active Directory: ACCOUNTDISABLE, in 32 bits with a sign.
+    "userAccountControl": lambda value: value.removeprefix(b"-").isdigit() and int(value[:20]) & 2,
     "nsAccountLock": lambda value: value.lower() == b"true",  # 389 Directory Server, FreeIPA
     # OpenLDAP: locked by an administrator. A lock after wrong passwords is left out, for anybody can cause one.
     "pwdAccountLockedTime": lambda value: value.startswith(b"00000101"),
