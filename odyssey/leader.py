@@ -38,6 +38,7 @@ from odyssey.api.scaling_events import ScalingEvents
 from odyssey.api.secrets import Secrets
 from odyssey.api.sessions import WebSessions
 from odyssey.api.settling import Settling
+from odyssey.api.store_certificates import StoreCertificates
 from odyssey.api.view import Views
 from odyssey.api.volumes import Volumes
 from odyssey.audit.recorder import STRANGER
@@ -210,9 +211,10 @@ class Leader:
         orchestrators = self.orchestrators = Orchestrators(self.process, self.hub)
         checkup = Checkup(self.store, self.view, self.questions, self.hub, self.alarms, orchestrators.status)
         self.parts += [orchestrators, checkup]
-        self.works += [orchestrators.watch] if self.process.shared else []
+        certificates = StoreCertificates(self.config.store)
+        self.works += [orchestrators.watch, certificates.watch] if self.process.shared else []
         self.queries.sections.append(orchestrators.status)
-        self.alarms.sources.append(orchestrators.alarms)
+        self.alarms.sources += [orchestrators.alarms, certificates.alarms]
 
     def _wire_access(self) -> None:
         web = WebSessions(

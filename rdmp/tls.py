@@ -68,6 +68,11 @@ class Identity:
         return cls(match[1], match[2], match[3])
 
 
+def days_left(ends: float, now: float) -> int | None:
+    """Return the smallest of WARN_DAYS that has come, 0 at the end, None while there is time. Seconds since 1970."""
+    return next((days for days in (0, *WARN_DAYS) if now >= ends - days * DAY), None)
+
+
 @dataclass(frozen=True, slots=True)
 class Certificate:
     """Whose a certificate is, and from when until when it is good, in seconds since 1970.
@@ -133,12 +138,10 @@ class Certificate:
         return None
 
     def days_left(self, now: float) -> int | None:
-        """Return the smallest of WARN_DAYS that has come, 0 when it has ended, None while there is time."""
-        if now >= self.ends:
-            return 0
-        if self._renews == "itself" and now < self.issued + OVERDUE * (self.ends - self.issued):
+        """Return `days_left` of its end; None also while its owner is not late with renewing it."""
+        if self._renews == "itself" and now < min(self.ends, self.issued + OVERDUE * (self.ends - self.issued)):
             return None
-        return next((days for days in WARN_DAYS if now >= self.ends - days * DAY), None)
+        return days_left(self.ends, now)
 
     def warning(self, now: float) -> str | None:
         """Return what to say when it ends soon or is not good, and what to do; None while there is time."""

@@ -6,6 +6,7 @@ A test that kills, stops or freezes a member calls `up()` at its end, which make
 
 from __future__ import annotations
 
+import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,6 +17,7 @@ import pytest
 
 from lab.databases import MissingError, MongoDB, PostgreSQL, Servers
 from lab.settings import Settings
+from odyssey.security.ca import CertificateAuthority
 from tests.ports import free_port
 
 S = TypeVar("S", bound=Servers)
@@ -56,6 +58,27 @@ def postgresql() -> Iterator[PostgreSQL]:
 def postgresql_async() -> Iterator[PostgreSQL]:
     """A primary that does not wait for its replica: what it commits while that is stopped, a failover loses."""
     yield from _or_skip(PostgreSQL, 2, synchronous=False)
+
+
+@pytest.fixture(scope="module")
+def guarded() -> Iterator[PostgreSQL]:
+    """A server as docs/stores.md has it: TLS, a password, and a user who owns one database."""
+    with running(PostgreSQL, 1) as server:
+        data = server.data(0)
+        authority = CertificateAuthority.create(server.directory / "ca", "db")
+        authority.issue("monitor", "db1", data / "tls", hosts=["127.0.0.1"])
+        for path in (data / "tls", *(data / "tls").iterdir()):
+            shutil.chown(path, data.owner())
+        (data / "pg_hba.conf").write_text("local all all trust\nhostssl odyssey odyssey samehost scram-sha-256\n")
+        for statement in (
+            "CREATE ROLE odyssey LOGIN PASSWORD 'p@ss/ word'", "CREATE DATABASE odyssey OWNER odyssey",
+            "ALTER SYSTEM SET ssl_cert_file = 'tls/cert.pem'", "ALTER SYSTEM SET ssl_key_file = 'tls/key.pem'",
+            "ALTER SYSTEM SET ssl = on",
+        ):  # fmt: skip
+            server.sql(statement)
+        server.stop(0)
+        server.start(0)
+        yield server
 
 
 @pytest.fixture(scope="session")

@@ -20,6 +20,8 @@ class Severity(StrEnum):
     """Nothing is lost yet."""
 
 
+URGENCY = {30: Severity.MINOR, 14: Severity.MAJOR, 3: Severity.CRITICAL, 0: Severity.CRITICAL}
+"""Of a certificate's end, by `rdmp.tls.days_left`."""
 _ORDER = {severity: place for place, severity in enumerate(Severity)}
 
 

@@ -13,7 +13,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from odyssey.model import fabric_alarms, leader_alarms, machine_alarms, place_alarms
-from odyssey.model.alarm import Alarm, Severity, worst_first
+from odyssey.model.alarm import URGENCY, Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.journal_alarms import dead_containers, is_unkept, journals
 from odyssey.model.naming import full_key, network_document, revision_document
@@ -432,9 +432,6 @@ def _frozen(sight: Sight) -> Iterator[Alarm]:
 # What runs out
 
 
-_URGENCY = {30: Severity.MINOR, 14: Severity.MAJOR, 3: Severity.CRITICAL, 0: Severity.CRITICAL}
-
-
 def _certificates(sight: Sight) -> Iterator[Alarm]:
     cluster = sight.inventory.get("cluster", "")
     switches = [
@@ -446,7 +443,7 @@ def _certificates(sight: Sight) -> Iterator[Alarm]:
         if (days := certificate.days_left(sight.now)) is not None:
             who = certificate.identity
             text, _, remedy = (certificate.warning(sight.now) or "").partition("; ")
-            yield Alarm(_URGENCY[days], f"certificate/{who.role}/{who.name}", text, remedy)
+            yield Alarm(URGENCY[days], f"certificate/{who.role}/{who.name}", text, remedy)
 
 
 def _disks(sight: Sight) -> Iterator[Alarm]:

@@ -23,7 +23,8 @@ _DATABASES = {  # by scheme: the module, which is named as its extra is, and the
     "mongodb": ("mongodb", "MongoDB"), "mongodb+srv": ("mongodb", "MongoDB"),
 }  # fmt: skip
 _PASSWORD = re.compile(r"://[^/:@]*:[^?]*@|[?&;]password=")
-_FILES = re.compile(r"[?&;](sslrootcert|sslcert|sslkey|tlsCAFile|tlsCertificateKeyFile)=(?!system\b)([^&;]+)", re.I)
+TLS_FILES = re.compile(r"(?i)[?&;](sslrootcert|sslcert|sslkey|tlsCAFile|tlsCertificateKeyFile)=(?!system\b)([^&;]+)")
+"""Finds each option of a URL that names a file of TLS, and that file."""
 _ENCRYPTED = re.compile(rb"BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: 4,ENCRYPTED")  # RFC 7468, 11; RFC 1421, 4.6.1.1
 CLUSTER = "cluster"
 """Key of the document that names whose store this is."""
@@ -46,7 +47,7 @@ def make_database(url: str, password_file: Path | None, timeout: float) -> Datab
     if (found := _DATABASES.get(url.partition("://")[0])) is None:
         known = ", ".join(f"{scheme}://" for scheme in _DATABASES)
         raise ConfigError(f"[store] url must begin with one of {known}; leave it out for SQLite")
-    for option, file in _FILES.findall(url):
+    for option, file in TLS_FILES.findall(url):
         try:
             content = Path(unquote(file)).read_bytes()
         except OSError as error:

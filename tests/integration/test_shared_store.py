@@ -6,8 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import shutil
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 from unittest import mock
 
@@ -16,9 +15,9 @@ import pytest
 from bson import ObjectId
 
 from lab.databases import PostgreSQL, Servers
+from odyssey.api.store_certificates import StoreCertificates
 from odyssey.audit.recorder import Recorder
 from odyssey.config import StoreSettings
-from odyssey.security.ca import CertificateAuthority
 from odyssey.state.chain import Account
 from odyssey.state.opening import make_database
 from odyssey.state.shared.database import AUDIT_ROWS, AwayError, Entry, Position
@@ -28,10 +27,11 @@ from odyssey.state.shared.postgres import Postgres
 from odyssey.state.shared.replica import EMPTY
 from odyssey.state.shared.store import SharedStore
 from odyssey.state.store import RESTORED, FencedError, Holder, LostError, Set, Store, StoreError
+from rdmp.enrolment import pki_files
 from rdmp.events import NewEvent
 from rdmp.rpc import RpcError
 from rdmp.settings import ConfigError
-from tests.databases import running
+from rdmp.tls import DAY
 from tests.integration.stores import Stores
 from tests.ports import free_port
 from tests.waiting import PATIENCE, until
@@ -291,27 +291,6 @@ async def test_a_leader_whose_commits_a_successor_never_saw_marks_the_store_as_r
         assert await (await others.opened()).get(RESTORED) is not None
 
 
-@pytest.fixture(scope="module")
-def guarded() -> Iterator[PostgreSQL]:
-    """A server as docs/stores.md has it: TLS, a password, and a user who owns one database."""
-    with running(PostgreSQL, 1) as server:
-        data = server.data(0)
-        authority = CertificateAuthority.create(server.directory / "ca", "db")
-        authority.issue("monitor", "db1", data / "tls", hosts=["127.0.0.1"])
-        for path in (data / "tls", *(data / "tls").iterdir()):
-            shutil.chown(path, data.owner())
-        (data / "pg_hba.conf").write_text("local all all trust\nhostssl odyssey odyssey samehost scram-sha-256\n")
-        for statement in (
-            "CREATE ROLE odyssey LOGIN PASSWORD 'p@ss/ word'", "CREATE DATABASE odyssey OWNER odyssey",
-            "ALTER SYSTEM SET ssl_cert_file = 'tls/cert.pem'", "ALTER SYSTEM SET ssl_key_file = 'tls/key.pem'",
-            "ALTER SYSTEM SET ssl = on",
-        ):  # fmt: skip
-            server.sql(statement)
-        server.stop(0)
-        server.start(0)
-        yield server
-
-
 @pytest.mark.parametrize(
     ("host", "password", "refusal"),
     [
@@ -329,6 +308,19 @@ async def test_both_ends_prove_who_they_are(
     async with Stores(tmp_path, url, password_file=file) as stores:
         with pytest.raises(StoreError, match=refusal) if refusal else contextlib.nullcontext():
             await write(await stores.leader("o1"), 1)
+
+
+async def test_certificates_are_told_before_they_end(guarded: PostgreSQL) -> None:
+    server, tls = f"127.0.0.1:{guarded.ports[0]}", guarded.data(0) / "tls"
+    url = (
+        f"postgresql://odyssey@127.0.0.1:{free_port()},{server}/odyssey?sslrootcert={tls}/ca.pem&sslcert={tls}/cert.pem"
+    )
+    certificates, ends = StoreCertificates(StoreSettings(url)), pki_files(tls).certificate().ends
+    for days, severity in ((29, ""), (13, "major"), (-1, "critical")):  # of 90, the first is not late yet
+        with mock.patch("time.time", return_value=ends - days * DAY):
+            await certificates.look()
+        told = {one.subject.removeprefix("certificate/store/"): one.severity for one in certificates.alarms()}
+        assert told == dict.fromkeys((server, f"{tls}/cert.pem") if severity else (), severity)
 
 
 async def test_a_server_without_tls_is_refused_unless_the_url_allows_it(tmp_path: Path, url: str) -> None:
