@@ -14,6 +14,7 @@ from odyssey.model.naming import CONTROLLER
 from odyssey.model.roster import Roster
 from odyssey.model.sight import Json, Silence, Told
 from odyssey.orchestrator.questions import Questions, each
+from odyssey.planning.netconf import device_faults
 from odyssey.state.store import Store, StoreError
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
@@ -46,7 +47,9 @@ class Checkup:
             each(self._questions.agents(), self._examine), self._questions.told(CONTROLLER, "connections", {})
         )
         addresses = sorted({f"tls:{one['address']}" for one in self._orchestrators()["orchestrators"]})
-        examined = Examined(__version__, hosts, await self._reach(hosts), connections, addresses, await self._risks())
+        reached, risks, inventory = await self._reach(hosts), await self._risks(), self._view.state().inventory
+        outdated = [] if inventory is None else [one.message for one in device_faults(inventory.holding(()))]
+        examined = Examined(__version__, hosts, reached, connections, addresses, risks, outdated)
         return {"findings": [one.to_json() for one in findings_of(sight, self._alarms.of(sight), examined)]}
 
     async def _risks(self) -> Sequence[str]:

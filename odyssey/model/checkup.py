@@ -42,6 +42,8 @@ class Examined:
     """The addresses of the leader and of its standbys."""
     risks: Sequence[str] = ()
     """How the database of the store can lose commits."""
+    outdated: Sequence[str] = ()
+    """What this release would refuse in the inventory that an earlier one stored."""
 
 
 def findings_of(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> list[Finding]:
@@ -81,6 +83,8 @@ def _of_cluster(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> It
         if not any(map(is_controller, sight.connected)):
             remedy = "where it runs: odysseyctl doctor; a new one: odysseyctl host join controller --role controller"
             yield Finding("fault", "controller", "no controller is connected", remedy)
+    for text in examined.outdated:
+        yield Finding("warning", "inventory", f"the inventory would be refused now: {text}", f"mend it; {_APPLY}")
     for one in part(examined.connections, "refused").values():
         text = f"the controller turns {one['address']} away: {one['reason']}"
         yield Finding("warning", "refused", text, "if that is a switch, mend this (docs/hardware.md)")

@@ -142,6 +142,10 @@ def test_a_store_that_can_lose_commits_is_a_warning() -> None:
     assert told(cluster(), replace(EXAMINED, risks=["fsync is off"])).startswith("warning cluster: fsync is off")
 
 
+def test_an_inventory_that_only_an_earlier_release_took_is_a_warning() -> None:
+    assert "would be refused now: $.fabric" in told(cluster(), replace(EXAMINED, outdated=["$.fabric.owned.vlans"]))
+
+
 def test_a_dead_link_is_told_of_both_switches() -> None:
     down = [SwitchPort("sw1", 101), SwitchPort("sw2", 101)]
     assert [one.subject for one in wrong(cluster(fabric=samples.report(down=down)))] == ["switch/sw1", "switch/sw2"]
