@@ -79,6 +79,7 @@ async def _odyssey(lab: Lab, found: Result) -> None:
     say("with standby nodes")
     await balanced.apply(balanced_platform(sizes.shape))
     found.breach["Odyssey, standby node"] = await _breaches(subject, sizes.turns)
+    found.steps[f"Odyssey, {STANDBY} standby"] = await step(subject, sizes.shape)
     await balanced.world.ctl("platform", "rm", "balanced", "--yes")
     say("the shop")
     await balanced.apply(platform := shop_platform(sizes.shape))

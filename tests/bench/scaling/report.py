@@ -130,8 +130,8 @@ def _step(result: Result) -> list[str]:
         "### A step of load from 10 to 100 % and back",
         _prose(f"""
             One turn each: {rate(HIGH):.0f} requests a second ({HIGH} % of a node) for {shape.high:g} s, then a tenth
-            for {shape.after:g} s; `downAfter` is {shape.down_after:g} s. The shop has HAProxy in front. The row without
-            standby nodes has only a service address, and is the one most like Swarm. A request is lost by an error or
+            for {shape.after:g} s; `downAfter` is {shape.down_after:g} s. The shop has HAProxy in front. The other rows
+            of Odyssey have only a service address, and are most like Swarm. A request is lost by an error or
             after {PATIENCE:g} s. A second is above the objective if one of its requests is lost or their p95 is above
             {1000 * OBJECTIVE:g} ms. The ideal has just the nodes that the target needs: {ideal:g} node-seconds.
             *Running* also counts the containers that start, stand by or drain.
