@@ -24,7 +24,7 @@ from controller.cables.closing import LAST_PAUSE
 from lab import Lab
 from lab.demo.load import Load
 from lab.demo.observe import WORKLOAD, ObserveError
-from lab.demo.world import CtlResult, World, WorldError, until
+from lab.demo.world import CTL_TIMEOUT, CtlResult, World, WorldError, until
 from rdmp.rpc import RpcError
 from tests.accept import faults
 from tests.accept.faults import CARRIER, Fault, HostOff, SwitchOff
@@ -167,6 +167,8 @@ class _Run:
             result = await self._command(what)
             self._note(f"{begun - self._begun:.1f} to {time.time() - self._begun:.1f} s: {' '.join(result.arguments)}"
                        f" ended with {result.code}")  # fmt: skip
+            if (took := time.time() - begun - self._unattended(begun)) > CTL_TIMEOUT:
+                self._violations.append(f"{' '.join(result.arguments)} took {took:.0f} s with its participants")
             troubled = bool(self._open) or begun - self._last_healed < AFTERMATH or self._last_healed > begun
             self._ended[f"{what}: {result.code}"] += 1
             expected = result.code == 0 or _at_bound(result) or (troubled and result.code in REFUSED)
@@ -186,7 +188,7 @@ class _Run:
             "restart": ["rollout", "restart", web],
             "drain": ["host", "drain", host := self._chance.choice(self._victims)],
         }
-        result = await self._world.ctl(*commands[what], check=False)
+        result = await self._world.ctl(*commands[what], check=False, timeout=3 * CTL_TIMEOUT)
         if what == "drain":
             await until(lambda: self._succeeds("host", "uncordon", host), RECOVERY, lambda: f"{host} stays drained")
         return result
@@ -329,7 +331,7 @@ class _Run:
             await until(right, more, lambda: f"{when}, beyond the first {RECOVERY:g} s: {last}")
 
     def _unattended(self, since: float) -> float:
-        """Seconds since then in which a daemon was killed or starting that a cable needs to prove itself."""
+        """Seconds since then in which the controller or an agent was killed or starting."""
         return sum(
             max(0.0, fault.ready(started) + fault.back - max(struck, since))
             for fault, struck, started in self._killed if fault.name.startswith(("controller", "agent-"))
