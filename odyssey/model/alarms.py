@@ -16,7 +16,7 @@ from odyssey.model import fabric_alarms, leader_alarms, machine_alarms, place_al
 from odyssey.model.alarm import URGENCY, Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.journal_alarms import dead_containers, is_unkept, journals
-from odyssey.model.naming import full_key, network_document, revision_document
+from odyssey.model.naming import network_document, revision_document
 from odyssey.model.revisions import BY_HAND, DONE, FAILED, PAUSED, in_short, way_out
 from odyssey.model.sight import (
     FAILED_BEFORE,
@@ -76,9 +76,10 @@ def alarms_of_platform(sight: Sight, platform: str) -> tuple[Alarm, ...]:
 
 def _needed_elsewhere(sight: Sight, platform: str) -> Iterator[Alarm]:
     """What another platform does not serve: its alarms, which would tell it, are not among those of this one."""
-    for name in sorted(sight.documents.get(f"platform/{platform}", {}).get("networks", {})):
-        for other in _needs(sight, key := f"{platform}/{name}"):
-            if not other.startswith(f"{platform}/") and _fails(sight, other):
+    failing = _failing(sight)
+    for key in sorted(key for key in sight.needs if key.startswith(f"{platform}/")):
+        for other in sight.needs[key]:
+            if not other.startswith(f"{platform}/") and other in failing:
                 remedy = f"ask whoever keeps that: odysseyctl status --platform {other.partition('/')[0]}"
                 yield Alarm(Severity.CRITICAL, f"network/{key}", f"{key} needs {other}, which does not serve", remedy)
 
@@ -147,7 +148,7 @@ def _lost(sight: Sight, host: str, nodes: Iterable[Json], more: Iterable[str]) -
     texts += [f"{named(sorted(bound.values()))} will start again there, where the data is"] if bound else []
     serving = {_key(node) for node in sight.nodes if node["phase"] == ADMITTED}
     ended = sorted(bound.keys() - serving)
-    hungry = [key for key in serving if starved(sight, key)]
+    hungry = sorted(serving & _starved(sight))
     # It may have booted long ago, and its agent cannot start: on a full disk, or with a damaged journal.
     booted = "" if sight.cut(host) else f"; if it has that, on {host}: journalctl -u odyssey-agent"
     return Alarm(
@@ -172,23 +173,30 @@ def _has_data(network: Json) -> bool:
     return "stateful" in network or any("nfs" not in volume for volume in network.get("volumes", {}).values())
 
 
-def starved(sight: Sight, key: str) -> bool:
-    """Whether a network is not well because of something that it needs, whose alarm tells that."""
-    return any(_fails(sight, other) for other in _needs(sight, key))
+def _starved(sight: Sight) -> set[str]:
+    """The networks that are not well because of something that they need, whose alarm tells that."""
+    return {user for key in _failing(sight) for user in sight.users[key]}
 
 
-def _fails(sight: Sight, key: str) -> bool:
-    """Whether a network should serve and does not. One that is scaled to 0 has no alarm that could stand for others."""
-    return _is_wanted(sight, key) and (not _serves(sight, key) or starved(sight, key))
+def _failing(sight: Sight) -> set[str]:
+    """Needed networks that should serve and cannot. Each is looked at once, however many ways lead to it."""
+    wanted = {key for key in sight.users if _is_wanted(sight, key)}
+    found = [key for key in wanted if not _serves(sight, key) and not _is_waking(sight, key)]
+    well = wanted.difference(found)
+    for key in found:  # which grows meanwhile
+        found += well.intersection(sight.users[key])
+        well.difference_update(sight.users[key])
+    return set(found)
 
 
 def _is_wanted(sight: Sight, key: str) -> bool:
     return bool(sight.documents.get(network_document(key), {}).get("count"))
 
 
-def _needs(sight: Sight, key: str) -> list[str]:
-    depends_on = _defined(sight, key).get("dependsOn", {})
-    return [full_key(key.split("/")[0], name) for name, entry in depends_on.items() if entry.get("ordered", True)]
+def _is_waking(sight: Sight, key: str) -> bool:
+    """Whether its first node is on its way: like one at 0, it has no alarm then that could stand for others."""
+    empty = all(node["phase"] != ADMITTED for node in sight.nodes_of(key))
+    return empty and sight.wakes(key) and not any(_missing(sight, key))
 
 
 def _serves(sight: Sight, key: str) -> bool:
@@ -245,10 +253,11 @@ def _network_alarms(sight: Sight, nodes: Iterable[Json], platform: str | None = 
     by_network: dict[str, list[Json]] = defaultdict(list)
     for node in nodes:
         by_network[_key(node)].append(node)
+    starved = _starved(sight)
     for document in sorted(sight.documents):
         key = document.removeprefix("network/")
         if key != document and platform in (None, key.split("/")[0]):
-            if not starved(sight, key):
+            if key not in starved:
                 yield from _sick(sight, key, by_network[key])
             yield from _restarted(sight, by_network[key])
             yield from _missing(sight, key)
@@ -288,7 +297,7 @@ def _healed(sight: Sight, node: Json, *, runs: bool) -> str:
         return f"its Docker engine does not answer; on {host}: systemctl restart docker"
     if is_unkept(sight, node):
         return f"its agent does not know it: odysseyctl rollout restart {_key(node)}"
-    if gone := [other for other in _needs(sight, _key(node)) if not _is_wanted(sight, other)]:
+    if gone := [key for key in sight.needs.get(_key(node), ()) if not (_is_wanted(sight, key) or sight.wakes(key))]:
         return f"it needs {gone[0]}, which is scaled to 0: odysseyctl network scale {gone[0]} 1; else {look}"
     last = sight.seen(node).get("lastMishap")
     if last and last.get("ended") and sight.now - _seconds(last["when"]) < RESTART_SECONDS:

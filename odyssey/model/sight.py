@@ -9,7 +9,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
 
-from odyssey.model.naming import maintenance_document
+from odyssey.model.naming import full_key, maintenance_document, network_document
+from odyssey.model.thresholds import Hold
 from rdmp.tls import Certificate, how_to_get
 
 Json = Mapping[str, Any]
@@ -152,6 +153,33 @@ class Sight:
                 found[host].append(node)
             found[f"{node['platform']}/{node['network']}"].append(node)
         return found
+
+    @cached_property
+    def needs(self) -> Mapping[str, Sequence[str]]:
+        """By network, those that it depends on and that start before it."""
+        found = {}
+        for platform in (key.removeprefix("platform/") for key in self.documents if key.startswith("platform/")):
+            for name, network in self.documents[f"platform/{platform}"].get("networks", {}).items():
+                ordered = (other for other, entry in network.get("dependsOn", {}).items() if entry.get("ordered", True))
+                found[f"{platform}/{name}"] = [full_key(platform, other) for other in ordered]
+        return found
+
+    @cached_property
+    def users(self) -> Mapping[str, Sequence[str]]:
+        """By network that others need, those others."""
+        found: dict[str, list[str]] = {}
+        for key, others in self.needs.items():
+            for other in others:
+                found.setdefault(other, []).append(key)
+        return found
+
+    def wakes(self, key: str) -> bool:
+        """Whether a packet brings a network its first node."""
+        platform, name = key.split("/")
+        network = self.documents.get(f"platform/{platform}", {}).get("networks", {}).get(name, {})
+        hold = self.documents.get(network_document(key), {}).get("hold")
+        held = hold is not None and Hold(**hold).lasts(self.now)
+        return bool(network.get("thresholds")) and network.get("scale", {}).get("min") == 0 and not held
 
     @cached_property
     def hosts(self) -> Mapping[str, Json]:

@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What is told of networks that need others."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import pytest
+
+from odyssey.model.alarms import alarms_of, alarms_of_platform
+from odyssey.model.sight import Sight
+from tests.unit.model.test_alarms import Json, documents, observed, one, sight
+
+SLEEPER: Json = {"scale": {"min": 0, "max": 1}, "thresholds": [{}]}
+
+
+def needing(needs: Mapping[str, list[str]]) -> Sight:
+    """Beside the shop, a platform of networks with one well node each."""
+    networks = {name: {"dependsOn": {other: {} for other in others}} for name, others in needs.items()}
+    state, told = documents() | {"platform/blog": {"networks": networks}}, observed("h1")
+    for name in needs:
+        node = f"blog-{name}-1"
+        state[f"network/blog/{name}"] = {"count": 1}
+        state[f"node/{node}"] = {"node": node, "platform": "blog", "network": name, "host": "h1", "phase": "admitted"}
+        told["nodes"][node] = {"state": "running", "healthy": True}
+    return sight(documents=state, agents={**sight().agents, "h1": told})
+
+
+@pytest.mark.timeout(20, method="signal")
+@pytest.mark.parametrize("needs", [
+    {f"n{n}": [f"n{other}" for other in range(n)] for n in range(40)},
+    {f"n{n}": [f"n{n + 1}"] for n in range(999)} | {"n999": []},
+    {"a": ["b"], "b": ["a"]},
+], ids=["many ways", "a long way", "a cycle"])  # fmt: skip
+def test_no_shape_of_dependencies_keeps_alarms_from_being_told(needs: Mapping[str, list[str]]) -> None:
+    assert not alarms_of(needing(needs))
+
+
+def test_a_network_of_another_platform_that_wakes_is_no_outage_unless_it_finds_no_node() -> None:
+    state = dict(needing({"app": ["shop/db"]}).documents)
+    state["platform/shop"]["networks"]["db"] = SLEEPER
+    del state["node/shop-db-1"]
+    agents = needing({"app": []}).agents
+    waking = sight(documents=state, agents=agents, held=frozenset({"node/shop-db-1"}))
+    assert not alarms_of(waking) and not alarms_of_platform(waking, "blog")
+    (found,) = alarms_of_platform(sight(documents=state, agents=agents), "blog")
+    assert found.text == "blog/app needs shop/db, which does not serve"
+
+
+@pytest.mark.parametrize(("hold", "blamed"), [
+    ({}, False),
+    ({"hold": {"until": None, "by": "alice"}}, True),
+    ({"hold": {"until": "2020-01-01T00:00:00Z", "by": "alice"}}, False),
+])  # fmt: skip
+def test_a_network_that_sleeps_is_blamed_for_ill_users_only_while_it_is_held(hold: Json, blamed: bool) -> None:
+    state = documents()
+    state["platform/shop"]["networks"] |= {"app": {"dependsOn": {"db": {}}}, "db": SLEEPER}
+    state["network/shop/db"] |= {"count": 0, **hold}
+    del state["node/shop-db-1"]
+    agents = {**sight().agents, "h1": observed("h1", shop_app_1={"healthy": False})}
+    assert ("scaled to 0" in one(sight(documents=state, agents=agents)).remedy) == blamed
