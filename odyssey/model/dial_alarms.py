@@ -40,7 +40,8 @@ class _Closed:
 def closed_ports(sight: Sight, state: Snapshot, platform: str | None = None) -> Iterator[Alarm]:
     """At most one alarm of each kind for a network, of one platform or of all."""
     for exposed in filter(None, map(state.network, sorted(state.networks))):
-        if exposed.exposed_to and platform in (None, exposed.platform):
+        # Old nodes lack the port that comes with their update.
+        if exposed.exposed_to and platform in (None, exposed.platform) and not state.rollout(exposed.key).moving:
             yield from itertools.islice(_unheard(sight, exposed), 1)
     waiting: dict[str, list[Json]] = defaultdict(list)
     for node in sight.nodes:
@@ -55,6 +56,8 @@ def closed_ports(sight: Sight, state: Snapshot, platform: str | None = None) -> 
 
 def _unheard(sight: Sight, network: Network) -> Iterator[Alarm]:
     """Borders whose clients are all refused. One port that is heard is enough: a program may open others on demand."""
+    if "NET_ADMIN" in network.container.get("capabilities", ()):  # it may redirect ports, or pass them on
+        return
     told = [sight.seen(node) for node in sight.nodes_of(network.key) if node["phase"] == ADMITTED]
     if not told or not all(one.get("healthy") and "listening" in one for one in told):
         return

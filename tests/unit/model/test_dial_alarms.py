@@ -11,7 +11,7 @@ from odyssey.model.dial_alarms import closed_ports
 from odyssey.model.sight import Sight
 from odyssey.model.snapshot import Snapshot
 from tests.unit.planning.wishes import apply_platform
-from tests.unit.planning.worlds import Json, network, opening, platform, running
+from tests.unit.planning.worlds import Json, network, opening, platform, running, snapshot
 
 
 @pytest.fixture(scope="module")
@@ -81,3 +81,23 @@ def test_no_exposed_port_is_listened_on(first: list[int], second: list[int] | No
     sight = Sight(0, state.documents(), agents=agents)
     assert [one.text[-len(text or "") :] for one in closed_ports(sight, state)] == ([text] if text else [])
     assert not list(closed_ports(sight, state, "bank"))
+
+
+def deaf(state: Snapshot) -> Sight:
+    """All nodes are well, and listen on no port."""
+    nodes = {name: {"healthy": True, "listening": []} for name in state.nodes}
+    return Sight(0, state.documents(), agents={node.host: {"nodes": nodes} for node in state.nodes.values()})
+
+
+def test_old_nodes_need_not_listen_on_the_port_that_comes_with_their_update() -> None:
+    world = running(platform({"lb": network(1)}))
+    world.wish(apply_platform(platform({"lb": network(1, command=["serve"], exposedTo={"edge": opening(443)})})))
+    assert not list(closed_ports(deaf(world.state), world.state))
+
+
+def test_a_node_that_may_redirect_ports_need_not_listen_on_them() -> None:
+    documents = running(platform({"lb": network(1, exposedTo={"edge": opening(443)})})).state.documents()
+    assert list(closed_ports(deaf(state := snapshot(documents)), state))
+    lb = documents["platform/shop"]["networks"]["lb"] | {"capabilities": ["NET_ADMIN"]}
+    state = snapshot({**documents, "platform/shop": platform({"lb": lb})})
+    assert not list(closed_ports(deaf(state), state))
