@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from odyssey.model.faults import by_path, fault, network_path
+from odyssey.model.inventory import L4Port
 from odyssey.model.naming import revision_document, rollout_document
 from odyssey.model.platform import Network, Platform
 from odyssey.model.revisions import BAD, CANARY, DONE, FAILED, RUNNING, Revision, Rollout, in_short, template_of
@@ -44,7 +45,9 @@ def revise(builder: Builder, draft: Draft, platform: Platform, wanted: Platform,
             continue
         new = replace(_revision(builder.now, network, template, carries=network.key in gaining), served=served)
         if network.key not in builder.revisions:
-            builder.notes += _comes_again(builder.now, network, _same(builder.now, network, new))
+            number = _same(builder.now, network, new)
+            builder.notes += _comes_again(builder.now, network, number)
+            builder.notes += _mistyped(builder.now, wanted.networks.get(network.name, network), number)
         try:
             (_go_back if network.key in builder.revisions else _change)(builder, draft, network, new)
         except PlanRefused as refused:
@@ -173,7 +176,6 @@ def _change(builder: Builder, draft: Draft, network: Network, new: Revision) -> 
     rollout = now.rollout(key)
     number = _same(now, network, new)
     if number == rollout.wanted:
-        builder.notes += _unchecked(now, key, number, new)
         _refresh(now, draft, key, number, new)
         _accept(draft, key, rollout)
         return
@@ -261,15 +263,23 @@ def _same(now: Snapshot, network: Network, new: Revision) -> int | None:
     return None
 
 
-def _unchecked(now: Snapshot, key: str, number: int, new: Revision) -> list[str]:
-    """Tell of nodes that stay healthy by a port that closes: no update finds out whether the new one is a slip."""
-    stored = now.revision(key, number)
-    if stored is None or not (stored.served and new.served and now.admitted(key)) or stored.served[0] in new.served:
+def _mistyped(now: Snapshot, network: Network, number: int | None) -> list[str]:
+    """Tell of ports in place of the one on which nodes are checked, where no update finds out whether it is a slip."""
+    before, wanted = now.network(network.key), now.rollout(network.key).wanted
+    made, stored = now.made(network.key, wanted), now.revision(network.key, wanted)
+    if before is None or made is None or "port" not in made.health or "port" not in network.health:
         return []
-    return [
-        f"the nodes of {key} stay as they are, while port {stored.served[0]} closes: "
-        f"unless they listen on {new.served[0]}, clients are refused, and no later node becomes healthy"
-    ]
+    old = L4Port("tcp", stored.served[0] if stored is not None and stored.served else made.health["port"])
+    new = L4Port("tcp", network.health["port"])
+    if old != new and number != wanted:
+        return []
+    instead = {new} if old != new and old.port not in network.served else set()
+    for border, ports in network.exposed_to.items():
+        if old in (had := before.exposed_to.get(border, ())) and old not in ports:
+            instead |= set(ports).difference(had)
+    text = f"{network.key} gets {listed(map(str, sorted(instead)))} in place of {old}: unless its nodes listen there, "
+    text += "clients are refused" + (", and no later node becomes healthy" if new in instead else "")
+    return [text] if instead else []
 
 
 def _refresh(now: Snapshot, draft: Draft, key: str, number: int, new: Revision) -> None:

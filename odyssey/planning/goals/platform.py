@@ -10,7 +10,6 @@ from typing import Any
 
 from odyssey.model.container_rules import container_faults
 from odyssey.model.faults import by_path, fault, network_path
-from odyssey.model.inventory import L4Port
 from odyssey.model.namesakes import remembered
 from odyssey.model.naming import network_document, platform_document, wanted_document
 from odyssey.model.platform import Network, Platform
@@ -101,7 +100,7 @@ class ApplyGoal(Goal):
         later = wanted if standing.document != wanted.document else None
         store_platform(builder, standing, wanted, later=later, counts=True)
         keep_standby(builder, [one for one in wanted.networks.values() if one.key not in own])
-        builder.notes += [*ceilings(wanted), *doubts(wanted), *_mistyped(before, wanted)]
+        builder.notes += [*ceilings(wanted), *doubts(wanted)]
         rollouts = {key: builder.now.rollout(key) for key in keys_of(wanted)}
         if watched := {key: rollout.to for key, rollout in rollouts.items() if rollout.active}:
             builder.wait(WatchStep(watched))
@@ -324,16 +323,3 @@ def _make_way(builder: Builder, leaving: Collection[str]) -> None:
             faults[node.host] = fault(f"$.hosts.{node.host}", "not connected", expected)
     if faults:
         raise PlanRefused(*by_path(faults.values()))
-
-
-def _mistyped(before: Platform | None, wanted: Platform) -> Iterator[str]:
-    """Ports that a border gets in place of the one where nodes are known to listen."""
-    for name, network in wanted.networks.items():
-        if before is None or name not in before.networks or "port" not in network.health:
-            continue
-        asked = L4Port("tcp", network.health["port"])
-        for border, ports in network.exposed_to.items():
-            had = before.networks[name].exposed_to.get(border, ())
-            if asked in had and asked not in ports and (new := [str(port) for port in ports if port not in had]):
-                text = f"{network.key} is exposed to {border} on {listed(new)} in place of {asked}"
-                yield f"{text}, where its health check says that it listens; if that is mistyped, clients are refused"

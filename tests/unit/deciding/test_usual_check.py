@@ -65,10 +65,36 @@ def test_a_plan_warns_where_nodes_stay_and_the_port_of_their_check_gives_way(
 ) -> None:
     world = Cluster(running(serving("1", 8080))).world
     plan = world.wish(handle(call("addPlatform", {"document": serving("1", *ports)})))
-    assert ("port 8080 closes: unless they listen on 80," in " ".join(plan.notes)) == warns
+    assert ("tcp 80 in place of tcp 8080: unless" in " ".join(plan.notes)) == warns
 
 
 def test_the_plan_that_mends_a_slip_does_not_say_that_the_nodes_listen_on_the_wrong_port() -> None:
     world = changing(serving("1", 8080), serving("1", 80)).world
     plan = world.wish(handle(call("addPlatform", {"document": serving("1", 8080)})))
-    assert "listen on port 80," not in " ".join(plan.notes)
+    assert "tcp 8080 in place of tcp 80: unless" in " ".join(plan.notes)
+
+
+@pytest.mark.parametrize(("port", "checked"), [(808, True), (8081, False)])
+def test_a_plan_warns_once_of_a_slip_at_a_border_where_users_keep_the_port_open(port: int, checked: bool) -> None:
+    def used(exposed: int) -> Json:
+        return platform(serving("1", exposed)["networks"] | {"lb": network(2, dependsOn={"app": opening(8080)})})
+
+    plan = running(used(8080)).wish(handle(call("addPlatform", {"document": used(port)})))
+    (note,) = (one for one in plan.notes if f"tcp {port} in place of tcp 8080" in one)
+    assert ("no later node becomes healthy" in note) == checked
+
+
+@pytest.mark.parametrize("checked", [False, True])
+def test_the_document_from_before_an_undo_is_no_slip(checked: bool) -> None:
+    old, new = serving("1", 80), serving("2", 8080)
+    for document, port in ((old, 80), (new, 8080)) if checked else ():
+        document["networks"]["app"]["health"] = {"type": "tcp", "port": port}
+    cluster = changing(old, new)
+    cluster.settle()
+    cluster.world.wish(handle(UNDO))
+    assert not cluster.world.wish(handle(call("addPlatform", {"document": old}))).notes
+
+
+def test_a_plan_warns_once_where_the_check_passes_to_a_port_that_was_open_before() -> None:
+    plan = running(serving("1", 80, 90)).wish(handle(call("addPlatform", {"document": serving("1", 90)})))
+    assert ["tcp 90 in place of tcp 80" in note for note in plan.notes] == [True]

@@ -241,7 +241,7 @@ def test_a_plan_tells_that_another_port_is_exposed_in_place_of_the_one_that_heal
         return platform({"lb": network(1, exposedTo={"edge": exposed}, health={"type": "tcp", "port": asked})})
 
     def notes(document: Json) -> list[str]:
-        return [note for note in running(lb(opening(80))).wish(apply_platform(document)).notes if "typed" in note]
+        return [note for note in running(lb(opening(80))).wish(apply_platform(document)).notes if "in place of" in note]
 
     assert "tcp 8 in place of tcp 80" in notes(lb(opening(8)))[0]
     assert "udp 80 in place of tcp 80" in notes(lb({"ports": [{"protocol": "udp", "port": 80}]}))[0]
