@@ -226,7 +226,8 @@ class Allocator:
             reasons |= dict.fromkeys(apart, f"{network.key} keeps to {site_text(site)}")
             ranks = {name: rank for name, rank in ranks.items() if name not in reasons}
         if not ranks:
-            raise PlanRefused(_no_host(network, node, reasons))
+            full = any(why == self._rooms[name].lacks(network) for name, why in reasons.items())
+            raise PlanRefused(_no_host(network, node, reasons, full=full))
         best = min(ranks.values())
         room = self._rooms[best[-1]]
         state = self._snapshot.networks.get(network.key)
@@ -349,12 +350,15 @@ def _unplaced(state: Snapshot, networks: Iterable[Network], there: list[Room]) -
             yield f"room for {wanted - left} of {plural(wanted, 'node')} of {network.key} ({size})"
 
 
-def _no_host(network: Network, node: str, reasons: dict[str, str]) -> Fault:
+def _no_host(network: Network, node: str, reasons: dict[str, str], *, full: bool) -> Fault:
+    """`full` if room is all that one of the hosts lacks."""
     alike: dict[str, list[str]] = {}
     for host, reason in reasons.items():
         alike.setdefault(reason.replace(f"refused: host {host}: ", "refused: ", 1), []).append(host)
     expected = "a host that can take it; " + "; ".join(f"{', '.join(hosts)}: {why}" for why, hosts in alike.items())
     if reasons and all(reason.startswith("refused: ") for reason in reasons.values()):
         return fault("$.networks", "a node to start", expected)  # no matter of room, and one fault for all networks
+    if not full:
+        return fault(network_path(network.name), node, expected)
     need = f"{network.resources.cpus:g} cpus and {network.resources.memory} MiB for {node}"
     return fault(network_path(network.name, "resources"), need, expected)

@@ -227,7 +227,8 @@ def test_a_host_without_a_secret_of_the_network_gets_nothing() -> None:
 
 
 def test_a_secret_that_no_host_has_is_told_once() -> None:
-    message = refusal(one(**SECRET), without_secret("h1", "h2", "h3"))["$.networks.app.resources"]
+    message = refusal(one(**SECRET), without_secret("h1", "h2", "h3"))["$.networks.app"]
+    assert "cpus" not in message
     assert message.endswith("; h1, h2, h3: secret token is missing")
 
 
@@ -400,19 +401,16 @@ def test_where_frames_come_back_nodes_share_hosts_as_before() -> None:
 
 def test_what_a_probe_found_counts_more_than_the_profile() -> None:
     state = snapshot({"inventory": inventory(1, reflects="no")}, hosts=1)
-    assert "sw1, sw2 are not known" in refusal(chain(1, 1), state)["$.networks.a.resources"]
+    assert "sw1, sw2 are not known" in refusal(chain(1, 1), state)["$.networks.a"]
     one_of_two = inventory(1)
     one_of_two["fabric"]["switches"]["sw2"]["reflects"] = "no"
-    assert (
-        "sw2 is not known"
-        in refusal(chain(1, 1), snapshot({"inventory": one_of_two}, hosts=1))["$.networks.a.resources"]
-    )
+    assert "sw2 is not known" in refusal(chain(1, 1), snapshot({"inventory": one_of_two}, hosts=1))["$.networks.a"]
 
 
 def test_peers_have_a_host_each_and_a_refusal_tells_how_many_are_there() -> None:
     document = one(count=3, peers=opening(7000))
     assert hosts_of(apply(document, mute()), "shop/app") == {"h1": 1, "h2": 1, "h3": 1}
-    message = refusal(one(count=4, peers=opening(7000)), mute())["$.networks.app.resources"]
+    message = refusal(one(count=4, peers=opening(7000)), mute())["$.networks.app"]
     assert "h1, h2, h3: holds nodes that it may talk to (1 of shop/app)" in message
     assert "odysseyctl switch probe" in message
 
