@@ -44,7 +44,8 @@ def controllers(sight: Sight) -> Iterator[Alarm]:
         )  # fmt: skip
     elif not any(one["leads"] for one in sight.controllers):
         text = f"no controller leads{still}"
-        yield Alarm(Severity.CRITICAL, CONTROLLER, text, "odysseyd appoints one; its log says what hinders")
+        remedy = "odysseyd appoints one unless its store is away; its log says what hinders"
+        yield Alarm(Severity.CRITICAL, CONTROLLER, text, remedy)
     for name in sorted({*sight.left, *sight.roster}):
         subject = f"controller/{name}"
         retired = subject in sight.revoked and subject not in sight.refused  # and so it does not dial any more

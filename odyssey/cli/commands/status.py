@@ -85,7 +85,9 @@ def _store(answer: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _show_orchestrators(app: App, answer: Mapping[str, Any]) -> None:
-    rows = [{**row, "role": "leads" if row["leads"] else "standby"} for row in answer["orchestrators"]]
+    # A standby knows the leader from the store, and its release only while that answers.
+    leads = "leads" if all(row["release"] for row in answer["orchestrators"]) else "led last"
+    rows = [{**row, "role": leads if row["leads"] else "standby"} for row in answer["orchestrators"]]
     app.out.table(_ORCHESTRATORS, rows, "none", "Orchestrators")
 
 

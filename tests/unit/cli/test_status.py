@@ -50,3 +50,12 @@ def test_a_check_exits_1_for_what_is_bad_enough(ctl: Ctl, answering: FakeDaemon)
     assert {method for method, _ in answering.calls} == {"alarm.list"}
     answering.answers["alarm.list"] = {"alarms": []}
     assert (ctl("status", "--check").exit_code, ctl("status", "--check").stdout) == (0, "Nothing is wrong.\n")
+
+
+@pytest.mark.parametrize(("release", "role"), [("1.0.0", "leads"), (None, "led last")])
+def test_a_standby_says_only_of_a_leader_that_it_hears_that_it_leads(
+    ctl: Ctl, daemon: FakeDaemon, release: str | None, role: str
+) -> None:
+    leader = {"name": "o1", "address": "192.0.2.1:7420", "leads": True, "release": release, "behind": None}
+    daemon.answers["status"] = {**STATUS, "name": "o2", "role": "standby", "alarms": [], "orchestrators": [leader]}
+    assert f"o1 {role} 192" in " ".join(ctl("status").stdout.split())

@@ -129,6 +129,7 @@ def test_no_controller_no_answer_and_no_leader() -> None:
     assert "does not answer: no answer" in one(sight(fabric=Silence("no answer"))).text
     found = one(sight(controllers=[{"name": "controller", "leads": False, "inStep": True}]))
     assert (found.severity, "no controller leads" in found.text) == (Severity.CRITICAL, True)
+    assert "unless its store is away" in found.remedy
     second = one(sight(left={"controller-2": NOW - 5}))
     assert (second.severity, second.subject) == (Severity.MAJOR, "controller/controller-2")
 
