@@ -16,7 +16,7 @@ SLEEPER: Json = {"scale": {"min": 0, "max": 1}, "thresholds": [{}]}
 
 def needing(needs: Mapping[str, list[str]]) -> Sight:
     """Beside the shop, a platform of networks with one well node each."""
-    networks = {name: {"dependsOn": {other: {} for other in others}} for name, others in needs.items()}
+    networks: Json = {name: {"dependsOn": {other: {} for other in others}} for name, others in needs.items()}
     state, told = documents() | {"platform/blog": {"networks": networks}}, observed("h1")
     for name in needs:
         node = f"blog-{name}-1"
