@@ -226,8 +226,8 @@ class Allocator:
             reasons |= dict.fromkeys(apart, f"{network.key} keeps to {site_text(site)}")
             ranks = {name: rank for name, rank in ranks.items() if name not in reasons}
         if not ranks:
-            full = any(why == self._rooms[name].lacks(network) for name, why in reasons.items())
-            raise PlanRefused(_no_host(network, node, reasons, full=full))
+            tight = any(why == self._rooms[name].lacks(network) for name, why in reasons.items())
+            raise PlanRefused(_no_host(network, node, reasons, full=tight))
         best = min(ranks.values())
         room = self._rooms[best[-1]]
         state = self._snapshot.networks.get(network.key)
