@@ -7,6 +7,7 @@ A test that kills, stops or freezes a member calls `up()` at its end, which make
 from __future__ import annotations
 
 import shutil
+import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -21,6 +22,19 @@ from odyssey.security.ca import CertificateAuthority
 from tests.ports import free_port
 
 S = TypeVar("S", bound=Servers)
+_BURY = """read -r _
+for pid in $(cat "$0"/db*.pid); do grep -qF "$0" "/proc/$pid/cmdline" && kill "-$1" "$pid" && kill -CONT "$pid"; done
+rm -rf "$0"
+"""
+
+
+def undertaker(servers: Servers) -> subprocess.Popen[bytes]:
+    """A shell that waits for the end of its input, and then removes what is left of servers and folder.
+
+    They have sessions of their own, and neither SIGTERM nor a test that runs out of time lets a fixture end.
+    """
+    argv = ["sh", "-c", _BURY, str(servers.directory), str(servers.ABRUPT.value)]
+    return subprocess.Popen(argv, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True)
 
 
 @contextmanager
@@ -31,8 +45,9 @@ def running(kind: type[S], members: int, **options: Any) -> Iterator[S]:
     ports: set[int] = set()
     while len(ports) < members:
         ports.add(free_port())
-    with tempfile.TemporaryDirectory(prefix="odyssey-db-") as directory:
-        servers = kind(Path(directory), tuple(ports), **options)
+    folder = tempfile.TemporaryDirectory(prefix="odyssey-db-")
+    servers = kind(Path(folder.name), tuple(ports), **options)
+    with undertaker(servers), folder:
         try:
             servers.up()
             yield servers

@@ -1,0 +1,23 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The database servers of tests do not outlive them."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+from lab.databases import MongoDB
+from tests.databases import undertaker
+from tests.waiting import PATIENCE
+
+
+def test_servers_and_their_folder_go_when_the_process_of_the_tests_is_killed(tmp_path: Path) -> None:
+    servers = MongoDB(tmp_path / "servers", (27017,))
+    servers.directory.mkdir()
+    argv = ["sh", "-c", "echo; read -r _", str(servers.data(0))]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
+        assert server.stdout is not None and server.stdout.readline()
+        servers.log(0).with_suffix(".pid").write_text(f"{server.pid}\n")
+        undertaker(servers).communicate(timeout=PATIENCE)  # closes its input, as the kernel does for the dead
+        assert not servers.directory.exists()
+        assert server.wait(PATIENCE) == -servers.ABRUPT
