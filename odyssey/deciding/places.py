@@ -31,7 +31,7 @@ def switching(state: Snapshot, sight: Sight, agents: Collection[str]) -> Switchi
     gone, reasons = {}, {}
     for switch, rack in _dark(inventory, sight, agents).items():
         gone[switch] = rack
-        reasons[rack] = f"{called(rack)} is lost: nobody answers there, and no trunk to it has a carrier"
+        reasons[rack] = f"{called(rack)} was lost: nobody answered there, and no trunk to it had a carrier"
     for switch in sight.away:
         for place in places_of(inventory.fabric.switches[switch].labels):
             if (use := state.places.get(place)) is not None and use.force:

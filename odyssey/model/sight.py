@@ -9,7 +9,9 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
 
-from odyssey.model.naming import full_key, maintenance_document, network_document
+from odyssey.model.hosts import DRAINING
+from odyssey.model.naming import full_key, maintenance_document, network_document, place_document
+from odyssey.model.places import command, places_of
 from odyssey.model.thresholds import Hold
 from rdmp.tls import Certificate, how_to_get
 
@@ -281,8 +283,16 @@ class Sight:
 
     def lost_with(self, host: str) -> str | None:
         """Why odysseyd goes on without a switch of a host; None if it does not."""
-        states = (self.documents.get(maintenance_document(one["switch"]), {}) for one in self.ports_of(host))
-        return next((str(one["lost"]) for one in states if one.get("lost")), None)
+        return next(filter(None, (self._without(one["switch"]) for one in self.ports_of(host))), None)
+
+    def _without(self, switch: str) -> str | None:
+        """The same of one switch. Once it is back, only a drain keeps it out for long."""
+        lost: str | None = self.documents.get(maintenance_document(switch), {}).get("lost")
+        if lost and switch in self.reached:
+            for place in places_of(self.inventory["fabric"]["switches"].get(switch, {}).get("labels", {})):
+                if self.documents.get(place_document(place), {}).get("use") == DRAINING:
+                    return f"{switch} is back, and out of use until {command(place, 'uncordon')}"
+        return lost
 
     def ports_of(self, host: str) -> Sequence[Json]:
         """The switch ports on which a host hangs, or its hypervisor."""

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from odyssey.deciding.hosts import cut_off
 from odyssey.deciding.places import Switching, given_up, switching
 from odyssey.model.alarm import Alarm
 from odyssey.model.alarms import alarms_of
@@ -141,6 +142,20 @@ def test_a_rack_whose_switch_is_refused_on_its_return_tells_why_and_blames_no_ca
     world.reach(DropGoal(found.gone, found.reasons))
     (alarm,) = alarms(world.state, s1b={"connected": False, "refused": "its certificate ended"}).values()
     assert alarm.text.endswith("s1b was refused: its certificate ended") and "power" not in alarm.remedy
+
+
+def test_a_lost_rack_that_returns_drained_is_said_to_wait_for_uncordon() -> None:
+    world = cluster().world
+    found = seen(world.state, RACK, trunks_to(RACK))
+    world.reach(DropGoal(found.gone, found.reasons))
+    world.reach(PlaceGoal("south/r1", "draining"))
+    assert world.state.inventory is not None
+    fabric = samples.report({"inventory": world.state.inventory.for_controller(world.state.maintenance)})
+    why = cut_off({"h5": None}, Sight(0, world.state.documents(), fabric=fabric))["h5"]
+    assert why.endswith("s1a is back, and out of use until odysseyctl rack uncordon south/r1")
+    for name in RACK:
+        fabric["switches"][name]["connected"] = False
+    assert "south/r1 was lost" in cut_off({"h5": None}, Sight(0, world.state.documents(), fabric=fabric))["h5"]
 
 
 def test_the_last_border_does_not_rest_with_its_rack_unseen() -> None:
