@@ -326,8 +326,21 @@ def _restarted(sight: Sight, nodes: Iterable[Json]) -> Iterator[Alarm]:
             yield Alarm(severity, f"node/{name}", text, f"odysseyctl logs {name}{often}", _seconds(last["when"]))
 
 
-_PUT_BACK = "mount Docker's disk and restart Docker, or put the volume back (docs/backup.md, Volumes)"
 _MEND_HOST = "mend that host (odysseyctl doctor there); then it goes on by itself"
+
+
+def _to_the_data(why: str) -> str:
+    """A new volume is made only for one that is out of reach, and not while its node may still run on a lost host."""
+    anew = "; if the data is given up: odysseyctl platform apply FILE --new-volume"
+    if VOLUME_GONE in why:
+        return f"mount Docker's disk and restart Docker, or put the volume back (docs/backup.md, Volumes){anew}"
+    if "not in the inventory" in why:
+        back = "bring that host back (odysseyctl inventory apply FILE that names it)"
+        return f"{back}, or put a copy on another one (docs/backup.md, Volumes){anew}"
+    back = "bring that host back (odysseyctl host ls; host uncordon)"
+    if "when the host is back" in why:
+        return f"{back}; if it never comes back: odysseyctl host rm HOST --lost"
+    return back + anew if "which is not connected" in why or "--new-volume" in why else back
 
 
 def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
@@ -349,9 +362,7 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
         waits = why = why and STARTING  # a start that holds its network, as with volumes, keeps the reason from before
     remedy = f"odysseyd starts them by itself; odysseyctl rollout status {key} shows how far it is"
     if "where the data is" in why or "--new-volume" in why:
-        way = "inventory apply FILE that names it" if "not in the inventory" in why else "host ls; host uncordon"
-        remedy = _PUT_BACK if VOLUME_GONE in why else f"bring that host back (odysseyctl {way})"
-        remedy += "; if the data is given up: odysseyctl platform apply FILE --new-volume"
+        remedy = _to_the_data(why)
     elif OUT_OF_ORDER in why:
         remedy = _MEND_HOST
     elif why.startswith(IN_WORK):

@@ -54,3 +54,17 @@ def test_a_drain_that_waits_is_told_with_what_ends_the_wait(drained: str, why: s
     state = documents() | {drained: {"use": "draining"}}
     state["inventory"]["hosts"]["h3"]["labels"] = {"rack": "r2"}
     assert one(sight(documents=state, waits={"shop/db": why})).remedy.startswith(way)
+
+
+@pytest.mark.parametrize(("why", "way"), [
+    ("shop-db-1 will start again where the data is, when the host is back", "odysseyctl host rm HOST --lost"),
+    ("shop-db-1 waits for h3, where the data is, and which is not connected", "--new-volume"),
+    ("shop-db-1 waits for h3, where the data is, and which is not in the inventory", "--new-volume"),
+    ("shop-db-1 waits for h3, where the data is: it is drained by lab", "host uncordon)"),
+])  # fmt: skip
+def test_a_new_volume_is_advised_only_where_a_plan_would_make_one(why: str, way: str) -> None:
+    state = documents()
+    del state["node/shop-db-1"]
+    remedy = one(sight(documents=state, waits={"shop/db": why})).remedy
+    assert remedy.endswith(way)
+    assert ("docs/backup.md" in remedy) == ("inventory" in why)
