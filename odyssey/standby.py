@@ -18,7 +18,7 @@ from odyssey.api.roles import AccessRole, Permission, authorise
 from odyssey.api.standing import away_alarm, figures, own_status, row
 from odyssey.holder import enrol_address
 from odyssey.model.alarm import Alarm, Severity
-from odyssey.model.alarms import disk_alarm
+from odyssey.model.resource_alarms import disk_alarm
 from odyssey.process import Process, spawn
 from odyssey.security.renewal import Issuer
 from odyssey.state.audit import account

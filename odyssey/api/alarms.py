@@ -14,9 +14,10 @@ from odyssey.api.bus import Bus
 from odyssey.api.cabling import Cabling
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.model.alarm import Alarm, worst_first
-from odyssey.model.alarms import alarms_of, alarms_of_platform, disk_alarm
+from odyssey.model.alarms import alarms_of, alarms_of_platform
 from odyssey.model.dial_alarms import closed_ports
 from odyssey.model.naming import CONTROLLER, NETCONF
+from odyssey.model.resource_alarms import disk_alarm
 from odyssey.model.sight import Sight, Silence, Told
 from odyssey.model.transaction_alarms import WAIT_SECONDS
 from odyssey.orchestrator.certificates import Certificates

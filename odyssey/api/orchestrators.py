@@ -14,8 +14,8 @@ from odyssey.api.method import Answer, Asked, Params, answers
 from odyssey.api.standing import away_alarm, figures, own_status, row
 from odyssey.holder import enrol_address
 from odyssey.model.alarm import Alarm, Severity
-from odyssey.model.alarms import disk_alarm
 from odyssey.model.naming import is_controller
+from odyssey.model.resource_alarms import disk_alarm
 from odyssey.process import Process
 from odyssey.state.decisions import STATE
 from odyssey.state.store import FencedError, Holder, Outage

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
 
-from odyssey.model import fabric_alarms, leader_alarms, machine_alarms, place_alarms
-from odyssey.model.alarm import URGENCY, Alarm, Severity, worst_first
+from odyssey.model import fabric_alarms, leader_alarms, machine_alarms, place_alarms, resource_alarms
+from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.journal_alarms import dead_containers, is_unkept, journals
 from odyssey.model.naming import network_document, revision_document
@@ -32,16 +32,13 @@ from odyssey.model.sight import (
     Silence,
     because,
     own_words,
-    part,
     port_subject,
     shortened,
     way_on,
 )
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from odyssey.model.transaction_alarms import given_up, transactions
-from rdmp.checkup import FULL_DISK, FULL_INODES, LOW_DISK, LOW_INODES, MEND_DISK, STALLED_SECONDS
 from rdmp.texts import OUT_OF_ORDER, named, plural
-from rdmp.tls import Certificate, Identity
 
 RESTART_SECONDS = 120.0
 """How long it is told that a node ended. Docker waits a minute at most before it starts one again."""
@@ -55,7 +52,8 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
         leader_alarms.fenced, leader_alarms.other_leaders, _twins, fabric_alarms.controllers, place_alarms.places,
         fabric_alarms.switches, _frozen, _hosts, _drains, _networks, _rollouts, journals, fabric_alarms.filtered,
         fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders, transactions, fabric_alarms.netconf,
-        _certificates, _disks, machine_alarms.hypervisors, _left_open, fabric_alarms.stranded, dead_containers,
+        resource_alarms.certificates, resource_alarms.disks, machine_alarms.hypervisors, _left_open,
+        fabric_alarms.stranded, dead_containers,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}
@@ -447,50 +445,6 @@ def _frozen(sight: Sight) -> Iterator[Alarm]:
     if sight.frozen is not None:
         remedy = "look at the management network; if those hosts are really gone: odysseyctl deciding resume"
         yield Alarm(Severity.MAJOR, "deciding", f"no node is moved: {sight.frozen}", remedy)
-
-
-# What runs out
-
-
-def _certificates(sight: Sight) -> Iterator[Alarm]:
-    cluster = sight.inventory.get("cluster", "")
-    switches = [
-        Certificate(Identity(cluster, "switch", name), 0.0, one["certificateEnds"])
-        for name, one in sight.switches.items()
-        if one.get("certificateEnds")
-    ]
-    for certificate in (*sight.certificates, *switches):
-        if (days := certificate.days_left(sight.now)) is not None:
-            who = certificate.identity
-            text, _, remedy = (certificate.warning(sight.now) or "").partition("; ")
-            yield Alarm(URGENCY[days], f"certificate/{who.role}/{who.name}", text, remedy)
-
-
-def _disks(sight: Sight) -> Iterator[Alarm]:
-    for name, vitals in sight.vitals.items():
-        yield from disk_alarm(name, part(vitals, "disk"))
-    for host, told in sight.agents.items():
-        own, engine = part(sight.vitals.get(host, {}), "disk"), part(part(told, "docker"), "disk")
-        if own.get("size") != engine.get("size") or not any(disk_alarm(host, own)):  # one disk is told once
-            yield from (replace(one, subject=f"disk/{host}/docker") for one in disk_alarm(f"Docker on {host}", engine))
-
-
-def disk_alarm(name: str, disk: Json) -> Iterator[Alarm]:
-    """A daemon that cannot write its journal ends. `disk` is as in its vitals, or empty."""
-    if disk.get("readOnly"):
-        yield Alarm(Severity.CRITICAL, f"disk/{name}", f"the disk of {name} is read-only: {disk['path']}", MEND_DISK)
-    elif disk.get("stalled", 0) >= STALLED_SECONDS:
-        text = f"the disk of {name} hangs: a write to {disk['path']} has lasted for {disk['stalled']} s"
-        yield Alarm(Severity.CRITICAL, f"disk/{name}", text, "look at dmesg there, and for a snapshot that froze it")
-    elif (inodes := disk.get("inodes", LOW_INODES)) < LOW_INODES and disk["free"] >= FULL_DISK:
-        severity = Severity.CRITICAL if inodes < FULL_INODES else Severity.MAJOR
-        text = f"the disk of {name} has too many files: {inodes} inodes are free in {disk['path']}"
-        yield Alarm(severity, f"disk/{name}", text, f"remove files there: df -i {disk['path']}")
-    elif disk and disk["free"] < LOW_DISK:
-        severity = Severity.CRITICAL if disk["free"] < FULL_DISK else Severity.MAJOR
-        full = "nearly full" if disk["free"] >> 20 else "full"
-        text = f"the disk of {name} is {full}: {disk['free'] >> 20} MiB are free in {disk['path']}"
-        yield Alarm(severity, f"disk/{name}", text, f"make room there: df -h {disk['path']}")
 
 
 # Words

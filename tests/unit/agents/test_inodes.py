@@ -11,7 +11,7 @@ import pytest
 
 import schemas
 from agents.docker.images import is_full
-from odyssey.model.alarms import disk_alarm
+from odyssey.model.resource_alarms import disk_alarm
 from rdmp.checkup import of_disk, room
 
 

@@ -11,7 +11,7 @@ import pytest
 import schemas
 from agents.docker.containers import Owner
 from agents.docker.driver import DockerDriver
-from odyssey.model.alarms import disk_alarm
+from odyssey.model.resource_alarms import disk_alarm
 from rdmp import checkup
 from rdmp.texts import OUT_OF_ORDER
 

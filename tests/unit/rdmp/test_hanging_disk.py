@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 import schemas
-from odyssey.model.alarms import disk_alarm
+from odyssey.model.resource_alarms import disk_alarm
 from rdmp.journal import Journal
 from rdmp.runner import ParticipantRunner
 from rdmp.tls import Identity

@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Alarms of what runs out: the life of certificates, and room on disks. Values in, values out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from odyssey.model.alarm import URGENCY, Alarm, Severity
+from odyssey.model.sight import Json, Sight, part
+from rdmp.checkup import FULL_DISK, FULL_INODES, LOW_DISK, LOW_INODES, MEND_DISK, STALLED_SECONDS
+from rdmp.tls import Certificate, Identity
+
+
+def certificates(sight: Sight) -> Iterator[Alarm]:
+    """Those of daemons, switches and the CA that end soon."""
+    cluster = sight.inventory.get("cluster", "")
+    switches = [
+        Certificate(Identity(cluster, "switch", name), 0.0, one["certificateEnds"])
+        for name, one in sight.switches.items()
+        if one.get("certificateEnds")
+    ]
+    for certificate in (*sight.certificates, *switches):
+        if (days := certificate.days_left(sight.now)) is not None:
+            who = certificate.identity
+            text, _, remedy = (certificate.warning(sight.now) or "").partition("; ")
+            yield Alarm(URGENCY[days], f"certificate/{who.role}/{who.name}", text, remedy)
+
+
+def disks(sight: Sight) -> Iterator[Alarm]:
+    """Those of all daemons that are connected, and of Docker."""
+    for name, vitals in sight.vitals.items():
+        yield from disk_alarm(name, part(vitals, "disk"))
+    for host, told in sight.agents.items():
+        own, engine = part(sight.vitals.get(host, {}), "disk"), part(part(told, "docker"), "disk")
+        if own.get("size") != engine.get("size") or not any(disk_alarm(host, own)):  # one disk is told once
+            yield from (replace(one, subject=f"disk/{host}/docker") for one in disk_alarm(f"Docker on {host}", engine))
+
+
+def disk_alarm(name: str, disk: Json) -> Iterator[Alarm]:
+    """A daemon that cannot write its journal ends. `disk` is as in its vitals, or empty."""
+    if disk.get("readOnly"):
+        yield Alarm(Severity.CRITICAL, f"disk/{name}", f"the disk of {name} is read-only: {disk['path']}", MEND_DISK)
+    elif disk.get("stalled", 0) >= STALLED_SECONDS:
+        text = f"the disk of {name} hangs: a write to {disk['path']} has lasted for {disk['stalled']} s"
+        yield Alarm(Severity.CRITICAL, f"disk/{name}", text, "look at dmesg there, and for a snapshot that froze it")
+    elif (inodes := disk.get("inodes", LOW_INODES)) < LOW_INODES and disk["free"] >= FULL_DISK:
+        severity = Severity.CRITICAL if inodes < FULL_INODES else Severity.MAJOR
+        text = f"the disk of {name} has too many files: {inodes} inodes are free in {disk['path']}"
+        yield Alarm(severity, f"disk/{name}", text, f"remove files there: df -i {disk['path']}")
+    elif disk and disk["free"] < LOW_DISK:
+        severity = Severity.CRITICAL if disk["free"] < FULL_DISK else Severity.MAJOR
+        full = "nearly full" if disk["free"] >> 20 else "full"
+        text = f"the disk of {name} is {full}: {disk['free'] >> 20} MiB are free in {disk['path']}"
+        yield Alarm(severity, f"disk/{name}", text, f"make room there: df -h {disk['path']}")
