@@ -62,8 +62,7 @@ def rm(
         raise click.UsageError("say which volumes, or --unused")
     chosen = CallOptions(**options)
     known = app.ask("volume.list", {"platform": platform or None})["volumes"]
-    idle = [_full(item) for item in known if item["connected"] and not any(map(item.get, _NEEDED))]
-    wanted = idle if unused else [_find(known, name) for name in dict.fromkeys(names)]
+    wanted = _unused(app, known) if unused else [_find(known, name) for name in dict.fromkeys(names)]
     if not wanted:
         app.out.note("there is no volume that no node uses")
         return
@@ -110,6 +109,19 @@ def move(app: App, /, node: str, host: str, platform: str | None, **options: Any
 
 def _full(item: Mapping[str, Any]) -> str:
     return f"{item['host']}/{item['volume']}"
+
+
+def _unused(app: App, known: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Full names. An old copy is not among them while it may be all that is left."""
+    there = [item for item in known if item["connected"]]
+    real = {(item["platform"], item["volume"]) for item in there if not (item.get("old") or item.get("unfinished"))}
+    found = []
+    for item in (item for item in there if not any(map(item.get, _NEEDED))):
+        if item.get("old") and not item.get("unfinished") and (item["platform"], item["volume"]) not in real:
+            app.out.note(f"{_full(item)} stays unless you name it: no host that answers has a newer copy")
+        else:
+            found.append(_full(item))
+    return found
 
 
 def _find(known: Sequence[Mapping[str, Any]], name: str) -> str:

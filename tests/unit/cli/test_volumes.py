@@ -90,3 +90,11 @@ def test_what_may_be_the_real_data_is_called_so_and_not_unused(ctl: Ctl, daemon:
     assert "may be the real data" in ctl("volume", "ls").stdout
     assert ctl("volume", "rm", "--unused", "--yes").exit_code == 0
     assert removed(daemon) == {"Volume": {"name": ["h1/shop-db-2-data"]}}
+
+
+@pytest.mark.parametrize("newer", [[], [held("h2", "shop-db-3-data", unfinished=True, user="copy")], [VOLUMES[3]]])
+def test_an_old_copy_is_not_unused_while_it_may_be_the_last(ctl: Ctl, daemon: FakeDaemon, newer: list[Any]) -> None:
+    old = [held("h1", "shop-db-3-data", old=True), held("h2", "shop-db-1-data", old=True)]
+    daemon.answers["volume.list"] = {"volumes": [*old, VOLUMES[0], *newer]}
+    assert "h1/shop-db-3-data stays" in ctl("volume", "rm", "--unused", "--yes").stderr
+    assert removed(daemon) == {"Volume": {"name": ["h2/shop-db-1-data"]}}
