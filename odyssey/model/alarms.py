@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
 
-from odyssey.model import fabric_alarms, leader_alarms, machine_alarms, place_alarms, resource_alarms
+from odyssey.model import fabric_alarms, leader_alarms, machine_alarms, name_alarms, place_alarms, resource_alarms
 from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.journal_alarms import dead_containers, is_unkept, journals
@@ -53,7 +53,7 @@ def alarms_of(sight: Sight, own: Iterable[Alarm] = ()) -> tuple[Alarm, ...]:
         fabric_alarms.switches, _frozen, _hosts, _drains, _networks, _rollouts, journals, fabric_alarms.filtered,
         fabric_alarms.cables, fabric_alarms.ports, fabric_alarms.borders, transactions, fabric_alarms.netconf,
         resource_alarms.certificates, resource_alarms.disks, machine_alarms.hypervisors, _left_open,
-        fabric_alarms.stranded, dead_containers,
+        fabric_alarms.stranded, dead_containers, name_alarms.clock,
     )  # fmt: skip
     found = list(own)
     explained = {subject for alarm in found for subject in alarm.affects}

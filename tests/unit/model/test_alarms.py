@@ -483,3 +483,10 @@ def test_a_network_that_has_lost_all_nodes_is_an_alarm_also_while_the_next_one_s
     assert one(sight(documents=none, waits=waits, held=held)).severity is Severity.CRITICAL
     updated = {**none, "rollout/shop/db": {"state": "running", "reason": ""}}
     assert alarms_of(sight(documents=updated, waits=waits, held=held)) == ()
+
+
+@pytest.mark.parametrize(("days", "words"), [(21, "21 days ahead of"), (-2, "2 days behind")])
+def test_a_name_server_that_signs_by_a_wrong_clock_is_told(days: int, words: str) -> None:
+    """nextcloud/server 20306: signatures outside of their time."""
+    assert f"the name server is {words} that" in one(sight(vitals={"names": {"ahead": days * DAY}})).text
+    assert alarms_of(sight(vitals={"names": {"ahead": 3600}})) == ()
