@@ -132,7 +132,7 @@ class Answers:
             "reason": "; ".join(seen.faults) or (last.reason if last is not None else ""),
             "told": node.spec.told if node is not None else "",
             "draining": node is not None and node.spec.neighbours.get("draining", False),
-            "unaware": self._driver.is_unaware(name),
+            "unaware": node is not None and node.spec.on_change is not None and self._driver.is_unaware(name),
         }
 
     async def _checkup(self, params: Json) -> Json:

@@ -365,3 +365,11 @@ async def test_the_rate_of_connections_does_not_hide_why_a_program_ended(
         table.befell("shop-app-1", Mishap("exit code 1", "", asyncio.get_running_loop().time() - age, ended=True))
         await stage.participant.restorer.restore()
         assert (last := table.mishap("shop-app-1")) is not None and last.reason == told
+
+
+async def test_only_a_node_with_an_on_change_can_be_unaware(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    await stage.add("t1")
+    await stage.add("t2", "shop-app-4", onChange={"command": ["reload"]})
+    monkeypatch.setattr(stage.driver, "is_unaware", lambda node: True)
+    nodes = (await stage.participant.call("health", {}, ignored))["nodes"]
+    assert [name for name, one in nodes.items() if one["unaware"]] == ["shop-app-4"]
