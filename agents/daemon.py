@@ -78,8 +78,9 @@ async def run(config: Config) -> None:
         vault = Vault(config.state_dir / "secrets", member.files)
         secrets = Secrets(config.secrets_dir, config.run_dir / "secrets", vault)
         driver = DockerDriver(
-            engine, owner, config.state_dir, secrets, stop_grace=config.limits.stop_grace, policy=config.workload
-        )
+            engine, owner, config.state_dir, secrets, stop_grace=config.limits.stop_grace, policy=config.workload,
+            run_dir=config.run_dir,
+        )  # fmt: skip
         exchange = Exchange(member.identity, member.files, config.exchange, member.revoked)
         images = Images(engine, owner, exchange, secrets, config.state_dir)
         participant = AgentParticipant(

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import time
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
@@ -26,6 +25,7 @@ from agents.docker.inside import DockerInside
 from agents.docker.node import NodeContainers, together
 from agents.docker.onchange import OnChange
 from agents.docker.processes import is_alive, is_empty, is_unread
+from agents.docker.room import room_facts, why_no_start
 from agents.docker.sandboxes import Sandboxes
 from agents.docker.volumes import Volumes, declared_volumes
 from agents.driver import (
@@ -54,7 +54,6 @@ from agents.plugs import Plugs
 from agents.policer import police
 from agents.secrets import Secrets
 from agents.spec import NodeSpec, Phase
-from rdmp.checkup import room, unwritable
 from rdmp.texts import OUT_OF_ORDER
 
 _LIVE_RESTORE = (
@@ -85,9 +84,11 @@ class DockerDriver(HostDriver):
         *,
         stop_grace: float,
         policy: Policy | None = None,
+        run_dir: Path | None = None,
     ) -> None:
         """`stop_grace` is the seconds between asking a workload to end and killing it, unless its network says."""
         self._engine = engine
+        self._run_dir = run_dir
         self._owner = owner
         self._secrets = secrets
         self._network = Network(owner.alias)
@@ -147,8 +148,8 @@ class DockerDriver(HostDriver):
             self._live_restore = bool(self._info.get("LiveRestoreEnabled"))
         if not self._live_restore:
             return (f"{OUT_OF_ORDER}: {_LIVE_RESTORE}",)
-        if how := await asyncio.to_thread(unwritable, root := Path(self._info["DockerRootDir"])):
-            return (f"{OUT_OF_ORDER}: the file system of {root} is {how}",)
+        if why := await asyncio.to_thread(why_no_start, Path(self._info["DockerRootDir"]), self._run_dir):
+            return (f"{OUT_OF_ORDER}: {why}",)
         faults = [reason for spec in specs for reason in await self._network.reasons(spec.attachment, nics)]
         own = [f"{OUT_OF_ORDER}: {'; '.join(dict.fromkeys(faults))}"] if faults else []
         reasons = [reason for spec in specs for reason in await asyncio.to_thread(self._secrets.reasons, spec)]
@@ -467,8 +468,7 @@ class DockerDriver(HostDriver):
             self._info, self._info_until = await self._engine.info(), time.monotonic() + _INFO_AGE
         images, nics = await together(self._engine.images(), self._nics.observe())
         engine = {"version": self._info["ServerVersion"], "liveRestore": bool(self._info.get("LiveRestoreEnabled"))}
-        with contextlib.suppress(OSError):  # the agent's unit hides some folders, such as /home
-            engine["disk"] = await asyncio.to_thread(room, Path(self._info["DockerRootDir"]))
+        engine |= await asyncio.to_thread(room_facts, Path(self._info["DockerRootDir"]), self._run_dir)
         if self._aside:
             engine["dead"] = self._aside
         return HostFacts(images=images, engine=engine, nics=nics)

@@ -35,6 +35,9 @@ def disks(sight: Sight) -> Iterator[Alarm]:
         own, engine = part(sight.vitals.get(host, {}), "disk"), part(part(told, "docker"), "disk")
         if own.get("size") != engine.get("size") or not any(disk_alarm(host, own)):  # one disk is told once
             yield from (replace(one, subject=f"disk/{host}/docker") for one in disk_alarm(f"Docker on {host}", engine))
+        if (run := part(told, "docker").get("full")) and not any(disk_alarm(host, own)):
+            text = f"Docker on {host} can start no node and no command: the file system of {run} is full"
+            yield Alarm(Severity.MAJOR, f"disk/{host}/run", text, f"make room there: df -h {run}; df -i {run}")
 
 
 def disk_alarm(name: str, disk: Json) -> Iterator[Alarm]:

@@ -48,3 +48,19 @@ async def test_a_full_disk_is_found_before_the_old_node_is_stopped(
     driver = DockerDriver(engine, Owner("lab", "h1"), tmp_path, Mock(), stop_grace=1)
     monkeypatch.setattr(driver, "_network", AsyncMock())
     assert list(await driver.check([])) == [f"{OUT_OF_ORDER}: the file system of {tmp_path} is full"] * full
+
+
+@pytest.mark.parametrize(("free", "full"), [(0, True), (50 << 20, False)])
+async def test_so_is_a_full_run_and_it_is_told(
+    free: int, full: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """coreos/bugs 1081: something leaks files into /run."""
+    run = tmp_path / "run"
+    monkeypatch.setattr(checkup, "room", lambda folder: {"free": free if folder == run else 1 << 40})
+    engine = AsyncMock()
+    engine.info.return_value = {"LiveRestoreEnabled": True, "DockerRootDir": str(tmp_path), "ServerVersion": "20"}
+    driver = DockerDriver(engine, Owner("lab", "h1"), tmp_path, Mock(), stop_grace=1, run_dir=run)
+    monkeypatch.setattr(driver, "_network", AsyncMock())
+    monkeypatch.setattr(driver, "_nics", AsyncMock())
+    assert list(await driver.check([])) == [f"{OUT_OF_ORDER}: the file system of {run} is full"] * full
+    assert (await driver.describe()).engine.get("full") == (str(run) if full else None)

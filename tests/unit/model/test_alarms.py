@@ -425,6 +425,12 @@ def test_a_full_disk_of_docker_is_told_once(free: int, whose: str) -> None:
     assert found.text.startswith(f"the disk of {whose} is full")
 
 
+def test_a_full_run_is_told() -> None:
+    agents: dict[str, Any] = dict(sight().agents)
+    agents["h1"] = {**agents["h1"], "docker": {"version": "20", "full": "/run/odyssey-agent"}}
+    assert one(sight(agents=agents)).text.startswith("Docker on h1 can start no node and no command")
+
+
 def test_a_revoked_host_that_does_not_dial_is_told_to_join() -> None:
     others = {host: told for host, told in sight().agents.items() if host != "h1"}
     found = one(sight(connected=only(*others), agents=others, revoked=frozenset({"agent/h1"})))
