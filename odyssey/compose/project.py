@@ -16,8 +16,10 @@ from odyssey.compose.merging import merged, without
 from odyssey.compose.variables import environment_file, substituted
 from odyssey.compose.yamltext import Path, Tree, parse
 
-USUAL = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
-"""Files that Compose looks for where none is named."""
+USUAL = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+"""Files that Compose looks for where none is named, in its order (``cli/options.go`` of compose-go)."""
+_OVERRIDES = tuple(f"{stem}.override.{ending}" for stem in ("compose", "docker-compose") for ending in ("yml", "yaml"))
+"""Of these it takes the first too, whatever the other file is called."""
 
 _RESOURCES = ("networks", "volumes", "secrets", "configs", "models")
 _NO_NAME = re.compile(r"[^a-z0-9_-]")
@@ -48,11 +50,10 @@ class Project:
 
 
 def usual_files(folder: str, look: Look) -> list[str]:
-    """The files that ``docker compose`` takes in a folder: the first that it finds, and its override."""
+    """The files that ``docker compose`` takes in a folder: the first that it finds, and the first override."""
     for name in USUAL:
         if look(path := posixpath.join(folder, name)) is not None:
-            stem, _ = posixpath.splitext(path)
-            overrides = (f"{stem}.override{ending}" for ending in (".yaml", ".yml"))
+            overrides = (posixpath.join(folder, over) for over in _OVERRIDES)
             return [path, *(over for over in overrides if look(over) is not None)][:2]
     raise ComposeError((Place(folder or "."), f"has none of {', '.join(USUAL)}"))
 

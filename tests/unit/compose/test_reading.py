@@ -63,6 +63,19 @@ def test_without_a_name_the_usual_files_are_read() -> None:
 
 
 @pytest.mark.parametrize(
+    "there",
+    [
+        "docker-compose.yml compose.override.yml",
+        "compose.yaml docker-compose.override.yaml",
+        "compose.yaml compose.override.yml compose.override.yaml docker-compose.override.yml",
+        "docker-compose.yml docker-compose.override.yml docker-compose.yaml",
+    ],
+)
+def test_file_and_override_are_each_chosen_by_themselves_in_the_order_of_docker(there: str) -> None:
+    assert usual_files("", disk(dict.fromkeys(there.split(), ""))) == there.split()[:2]
+
+
+@pytest.mark.parametrize(
     ("text", "value"),
     [
         ("$A ${A}", "1 1"), ("$$A $5 $", "$A $5 $"), ("${B:-x}${B-x}", "x"), ("${C:-x}${C-x}", "xx"),
