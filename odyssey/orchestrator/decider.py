@@ -161,12 +161,23 @@ class Decider:
         now = asyncio.get_running_loop().time()
         self._rests = {subject: until for subject, until in self._rests.items() if until > now}
         due = [one for one in found.goals if one.subject not in self._works and one.subject not in self._rests]
+        due = [one for one in due if not self._gives_way(one, outlook)]
         for decision in joined(outlook, due) if now >= self._singly else due:
             if len(set(self._works.values())) >= WORKS:
                 break  # the next look begins the others
             if not decision.subjects & self._works.keys():
                 work = asyncio.create_task(self._pursue(decision), name=decision.subject)
                 self._works |= dict.fromkeys(decision.subjects, work)
+
+    def _gives_way(self, decision: Decision, outlook: Outlook) -> bool:
+        """Whether it is a further try of a network that has never run, and a call waits for that: it may be the mend.
+
+        An apply takes all its networks at once, and the tries of several may never pause together.
+        """
+        if not isinstance(goal := decision.goal, StartGoal | TaskGoal) or _revision(goal) not in self._tries:
+            return False
+        key = network_key(goal.platform, goal.network)
+        return key in outlook.new and self._engine.awaits(network_document(key))
 
     def _now(self) -> float:
         """Seconds since 1970, had nobody set the clock since the start: pauses, drains and deadlines are durations."""

@@ -193,6 +193,10 @@ class Engine:
                 found[key] = f"{what}: {work.doing} (call {work.call.id})" if same else IN_WORK
         return found
 
+    def awaits(self, name: str) -> bool:
+        """Whether a call needs an object in order to begin, and waits."""
+        return any(name in work.queued for work in self._running.values())
+
     def starting(self, node: str) -> Mapping[str, Any] | None:
         """The document of a node that is about to start; None if none of that name is."""
         return self._placed().get(node_document(node))

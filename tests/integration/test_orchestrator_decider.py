@@ -277,6 +277,31 @@ async def test_the_order_of_starts_outlives_a_first_apply_that_failed(world: Wor
     assert sorted(world.hosts()) == ["shop-app-1", "shop-db-1", "shop-lb-1"]
 
 
+async def test_the_tries_after_a_failed_first_apply_do_not_keep_out_the_apply_that_mends_it(world: World) -> None:
+    """It needs all networks at once, and the tries of two may never pause together."""
+
+    def shop(**more: Any) -> Json:
+        uses = {"db": opening(80)}
+        return platform({"db": network(1), "a": network(2, dependsOn=uses, **more), "b": network(3, dependsOn=uses)})
+
+    world.be_patient()
+    await world.call("setInventory", "inventory", {"document": inventory(3)})
+    world.runner.fate, world.runner.refuses = lambda title: "aborted" if "shop-a-" in title else "done", True
+    assert (await world.call("addPlatform", "first", {"document": shop()}))["state"] == "failed"
+    assert world.engine.locks.take({"network/shop/b"}, "a try")
+    await world.decide()
+    assert world.decider._tries
+    mend = asyncio.create_task(world.call("addPlatform", "mend", {"document": shop(environment={"RIGHT": "yes"})}))
+    await until(lambda: any(work.queued for work in world.engine._running.values()), "the apply waits")
+    with patch.object(world.decider, "_now", lambda now=world.decider._now: now() + 60):  # its pause is over
+        before = len(world.view.entries)
+        await world.decide()
+    assert len(world.view.entries) == before
+    world.runner.fate = lambda title: "done"
+    await world.engine.locks.release("a try")
+    assert (await mend)["state"] == "done"
+
+
 @pytest.mark.parametrize("restarted", [False, True])
 async def test_a_network_that_has_run_comes_back_although_what_it_needs_does_not(world: World, restarted: bool) -> None:
     """Between an ill node and its successor a network may have none, as one that sleeps has."""
