@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import logging
 import random
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
@@ -67,7 +68,14 @@ class Images:
         hosts: dict[tuple[str | None, str | None], list[str]] = {}
         for one in images:
             hosts.setdefault((one.id, one.reference), []).append(one.host)
-        failed = await asyncio.gather(*(self._spread(*image, wanted, told) for image, wanted in hosts.items()))
+        heard: dict[str, dict[object, Mapping[str, Any]]] = {}
+
+        def hear(image: object, host: str, message: Mapping[str, Any]) -> None:
+            heard.setdefault(host, {})[image] = message
+            told(host, _together(heard[host].values()))
+
+        spreading = (self._spread(*image, wanted, functools.partial(hear, image)) for image, wanted in hosts.items())
+        failed = await asyncio.gather(*spreading)
         return {host: reason for reasons in failed for host, reason in reasons.items()}
 
     async def _spread(
@@ -289,3 +297,9 @@ def _confirmed(host: str, names: Mapping[str, Sequence[str]], loaded: Iterable[M
                 remedy += f"; if {host} keeps images in containerd, save the file with Docker 25 or later"
             raise RpcError("failed", f"{text}; no name has changed. {remedy}")
     return told
+
+
+def _together(messages: Collection[Mapping[str, Any]]) -> Mapping[str, Any]:
+    """How far a host has come with all the images that it gets at once; no schema has checked what it says."""
+    sums = {key: sum(one[key] for one in messages if isinstance(one.get(key), int)) for key in ("done", "size")}
+    return {"from": ", ".join(sorted({str(one.get("from")) for one in messages})), **sums}
