@@ -70,6 +70,10 @@ class Inside:
             return await recording(lambda: self._runs.run(by, params, near, share))
         node = params["node"]
         place = await self._place(node, gone=method == "logs", before=params.get("gone", False))
+        if place is None and method != "logs" and (new := self._starting(node)) is not None:
+            authorise_node(peer, Permission(method, new["platform"], new["network"]), node, self._roles)
+            why = f"{node} is still being started on {new['host']}, and cannot be entered before it is healthy"
+            raise RpcError("not_found", f"{why}; odysseyctl logs {node} tells what it does")
         if place is None:
             authorise_node(peer, Permission(method), node, self._roles)
             meant = similar(node, [str(one["node"]) for one in self._view.values("node/")])
