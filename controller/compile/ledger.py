@@ -20,6 +20,8 @@ Json = Mapping[str, Any]
 #: Documents and what they compile to.
 Compiled = tuple[Mapping[str, Document], Compilation]
 REVISION_KEY = "revision"  # state document with the highest committed sequence number
+#: In the order in which any transaction has them.  That of the keys of an operation means nothing (RFC 8259, 4).
+STAGES = ("admit", "withdraw", "retire")
 #: Other open transactions of which a prepare compiles each.
 JUDGED_SINGLY = 2
 #: The share of its entries up to which a switch has room to spare.
@@ -41,7 +43,8 @@ class OpenTransaction:
     def of(cls, tx_id: str, seq: int, operation: Json) -> OpenTransaction:
         """Read a controller operation that matches its schema."""
         prepare = operation.get("prepare") or {}
-        stages = {stage: body["changes"] for stage, body in operation.get("stages", {}).items()}
+        given = operation.get("stages", {})
+        stages = {stage: given[stage]["changes"] for stage in STAGES if stage in given}
         return cls(tx_id, seq, prepare.get("dark") or {}, prepare.get("changes") or {}, stages)
 
     def given_up(self, keys: Collection[str]) -> OpenTransaction:

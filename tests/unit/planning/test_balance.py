@@ -5,10 +5,12 @@ from __future__ import annotations
 
 from collections import Counter
 from copy import deepcopy
+from itertools import permutations
 from typing import Any
 
 import pytest
 
+from controller.compile.ledger import Ledger, OpenTransaction
 from odyssey.planning.goals import InventoryGoal, ScaleGoal, WeighGoal, plan
 from odyssey.planning.steps import Plan, PlanRefused, Step, TransactionStep
 from odyssey.services import Wish
@@ -272,3 +274,20 @@ def test_a_plan_tells_how_many_slots_each_node_gets() -> None:
 def test_the_same_inventory_changes_nothing() -> None:
     world = running(web())
     assert plan(world.state, InventoryGoal(inventory())).steps == ()
+
+
+def test_the_controller_takes_each_step_by_which_a_node_with_clients_goes() -> None:
+    """It judges the intent after each stage, in whichever order an operation lists them."""
+    stored = inventory(**ONE_TABLE)
+    stored["fabric"]["borders"]["edge"]["vlan"] = 900
+    world = World()
+    world.wish(set_inventory(stored))
+    world.wish(apply_platform(without_ipv6(web())))
+    for step in plan(world.state, ScaleGoal("shop", "web", 1)).steps:
+        if isinstance(step, TransactionStep):
+            ledger = Ledger.restored({key: {"seq": 1, "document": one} for key, one in world.intent.items()}, [])
+            operation = step.participants["controller"]
+            for stages in permutations(operation["stages"].items()):
+                ledger.prepared(OpenTransaction.of("tx", 2, {**operation, "stages": dict(stages)}))
+        world.carry_out(step)
+    assert "binding/shop-web-2" not in world.intent
