@@ -22,6 +22,7 @@ from ncclient.operations import RaiseMode, RPCError, TimeoutExpiredError
 from ncclient.transport import SSHSession
 from ncclient.transport.errors import AuthenticationError, SessionError, SSHError, SSHUnknownHostError, TransportError
 from ncclient.transport.session import NotificationHandler
+from paramiko.buffered_pipe import BufferedPipe
 
 from controller.netconf.device import Management
 from controller.netconf.session import LockedError, NetconfError, Session, SessionLostError
@@ -146,30 +147,52 @@ class SshSession(Session):
             raise NetconfError(f"{self}: {error}", "operation-not-supported") from error
 
 
+class _Wire(socket.socket):
+    """Counts below SSH: paramiko keeps what a device sends beyond its window, and faster than ncclient reads."""
+
+    heard = 0
+
+    def recv(self, size: int, flags: int = 0, /) -> bytes:
+        data = super().recv(size, flags)
+        self.heard += len(data)
+        return data if self.heard <= MAX_ANSWER_BYTES else b""
+
+
+class _Unheard(BufferedPipe):  # type: ignore[misc]
+    """For the standard error of a device: ncclient would never read it, and take it for the beginning of an answer."""
+
+    def feed(self, data: bytes) -> None:
+        pass
+
+
 class _Bounded(SSHSession):  # type: ignore[misc]
     """ncclient keeps all that a device sends: an answer without end, and notifications that nobody has asked for."""
 
-    _heard = 0
+    def __init__(self, handler: Any, wire: _Wire) -> None:
+        super().__init__(handler)
+        self._wire = wire
 
     def add_listener(self, listener: Any) -> None:
         if not isinstance(listener, NotificationHandler):
             super().add_listener(listener)
 
     def send(self, message: str) -> None:
-        self._heard = 0
+        self._wire.heard = 0
         super().send(message)
 
     def run(self) -> None:
+        channel = self._channel
+        channel.in_stderr_buffer = _Unheard()
         try:
             super().run()
         finally:  # a session refers to itself, so it would keep an unfinished answer until Python looks for cycles
             self._message_list.clear()
             self._buffer.truncate(0)
+            channel.in_buffer.empty()
 
     def _transport_read(self) -> bytes:
         data: bytes = super()._transport_read()
-        self._heard += len(data)
-        if self._heard > MAX_ANSWER_BYTES:
+        if self._wire.heard > MAX_ANSWER_BYTES:
             raise TransportError(f"it has sent more than {MAX_ANSWER_BYTES:,} bytes since the last request")
         return data
 
@@ -181,7 +204,7 @@ def _connected(management: Management, waits: Waits) -> Any:
     until = time.monotonic() + waits.connect
     sock = _socket(management, waits.connect)
     handler = manager.make_device_handler({"name": "default"})
-    session = _Bounded(handler)
+    session = _Bounded(handler, sock)
     try:
         with _ended(sock, until - time.monotonic()):
             session.connect(
@@ -208,10 +231,10 @@ def _connected(management: Management, waits: Waits) -> Any:
     return manager.Manager(session, handler, timeout=waits.request, raise_mode=RaiseMode.ERRORS)
 
 
-def _socket(management: Management, seconds: float) -> socket.socket:
+def _socket(management: Management, seconds: float) -> _Wire:
     """A TCP connection; raises SessionLostError."""
     try:
-        return socket.create_connection((management.address, management.port), seconds)
+        return _Wire(fileno=socket.create_connection((management.address, management.port), seconds).detach())
     except TimeoutError as error:
         text = "timed out: nothing answers there; is the address right, and the way to it open?"
         raise _unconnected(management, text) from error

@@ -28,14 +28,15 @@ HUGE = "x" * 100_000
 
 
 @contextlib.contextmanager
-def talking(folder: Path, before: str) -> Iterator[ssh.SshSession]:
-    """A session with a device that says ``before`` ahead of each ok."""
+def talking(folder: Path, before: str, errors: str = "") -> Iterator[ssh.SshSession]:
+    """A session with a device that says ``before`` ahead of each ok, and ``errors`` beside NETCONF."""
 
     def talk(channel: paramiko.Channel) -> None:
         with contextlib.suppress(OSError, EOFError):
             channel.sendall(HELLO.encode())
             while heard := channel.recv(65536).decode():
                 if asked := re.search('message-id="[^"]*"', heard):
+                    channel.sendall_stderr(errors.encode())
                     channel.sendall(f'{before}<rpc-reply xmlns="{BASE}" {asked[0]}><ok/></rpc-reply>{END}'.encode())
 
     class Talker(paramiko.ServerInterface):
@@ -75,6 +76,17 @@ def test_each_answer_has_the_limit_anew_and_no_notification_is_kept(
         session.lock("running")
         session.unlock("running")
         assert session._manager.take_notification(block=False) is None
+
+
+def test_what_a_device_sends_beside_netconf_counts_and_is_not_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with talking(tmp_path, "", HUGE) as session:
+        session.lock("running")
+        assert not session._manager._session._channel.recv_stderr_ready()
+        monkeypatch.setattr(ssh, "MAX_ANSWER_BYTES", 5000)
+        with pytest.raises(SessionLostError, match="more than 5,000 bytes"):
+            session.unlock("running")
 
 
 def test_an_error_keeps_the_beginning_and_the_end_of_what_a_device_says() -> None:
