@@ -4,32 +4,51 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import random
+from collections.abc import Mapping
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
+from controller.compile.ledger import Ledger, OpenTransaction
 from odyssey.deciding.outlook import NodeSeen
 from odyssey.model.hosts import DRAINING, OPEN
+from odyssey.model.naming import CONTROLLER
 from odyssey.model.revisions import DONE, FAILED, PAUSED
+from odyssey.planning.documents import whole_intent
 from odyssey.planning.goals import HostGoal, StartGoal
 from odyssey.planning.steps import PlanOptions, PlanRefused
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.deciding.test_mixtures import about
 from tests.unit.planning.wishes import apply_platform, scale_network
-from tests.unit.planning.worlds import Json, network, opening, platform, running
+from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, service, snapshot
 
 TROUBLE, ROUNDS = 40, 400
 ILL = NodeSeen(healthy=False, failures=9, reason="no answer")
 
 
+class Judged(World):
+    """Each operation of the controller has to pass its real ledger, with keys in the order in which RDMP sends them."""
+
+    def _prepare(self, name: str, operation: Mapping[str, Any]) -> None:
+        if name == CONTROLLER:
+            held = {key: {"seq": 1, "document": one} for key, one in whole_intent(self.state).items()}
+            sent = json.loads(json.dumps(operation, sort_keys=True))
+            Ledger.restored(held, []).prepared(OpenTransaction.of("tx", 2, sent))
+        super()._prepare(name, operation)
+
+
 class History:
     """One platform through one random history."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, world: World | None = None, *, served: bool = False) -> None:
+        """Its networks have service addresses if they are `served`."""
         self.random = random.Random(seed)
-        self.number = 0
-        self.cluster = Cluster(running(self.document()))
+        self.number, self.served = 0, served
+        self.cluster = Cluster(world or World())
+        self.cluster.world.wish(apply_platform(self.document()))
         self.homes = {"shop-db-1": self.cluster.world.state.nodes["shop-db-1"].host}
         self.cluster.breaks = lambda goal: isinstance(goal, StartGoal) and self.random.random() < self.bad
         self.bad = 0.0
@@ -39,6 +58,8 @@ class History:
         app = network(1, standby=1, dependsOn={"db": opening(5432)}, environment={"N": str(self.number % 4)})
         data = network(2, count=None, stateful={"volume": "/data"}, environment={"N": str(self.number % 3)})
         data["scale"] = {"min": 1, "max": 2}
+        if self.served:
+            app, data = app | service(1) | {"exposedTo": {"edge": opening(80)}}, data | service(2)
         more = {"old": network(3)} if self.random.random() < 0.3 else {}
         return platform({"app": app, "db": data} | more)
 
@@ -127,3 +148,12 @@ class History:
 @pytest.mark.parametrize("seed", range(40))
 def test_whatever_happens_a_platform_becomes_as_wanted(seed: int) -> None:
     History(seed).run()
+
+
+@pytest.mark.properties
+@pytest.mark.parametrize("profile", ["openvswitch", "alliedtelesis", "nexus9000"])
+@pytest.mark.parametrize("seed", range(2))
+def test_the_controller_takes_all_that_is_decided(profile: str, seed: int) -> None:
+    stored = inventory(profile=profile, reflects="yes")
+    stored["fabric"]["borders"]["edge"]["vlan"] = 900
+    History(seed, Judged(snapshot({"inventory": stored})), served=True).run()
