@@ -124,6 +124,7 @@ class Answers:
         """Tell how a committed node is, without asking anybody."""
         now, node, seen = asyncio.get_running_loop().time(), self._table.committed(name), self._table.seen(name)
         last = self._table.mishap(name)
+        untellable = seen.unanswered and node is not None and node.spec.on_change is not None
         return {
             "healthy": seen.healthy,
             "seconds": round(now - seen.since, 3),
@@ -132,7 +133,7 @@ class Answers:
             "reason": "; ".join(seen.faults) or (last.reason if last is not None else ""),
             "told": node.spec.told if node is not None else "",
             "draining": node is not None and node.spec.neighbours.get("draining", False),
-            "unaware": node is not None and node.spec.on_change is not None and self._driver.is_unaware(name),
+            "unaware": untellable or self._driver.is_unaware(name),
         }
 
     async def _checkup(self, params: Json) -> Json:

@@ -204,7 +204,7 @@ class HostDriver(ABC):
         """Remove what this driver made on the host for nodes that have gone."""
 
     def is_unaware(self, node: str) -> bool:
-        """Tell of a node with an onChange whether the last one has not succeeded, or the next one cannot be run."""
+        """Tell whether the program of a node has yet to hear of its neighbours: its last onChange has not succeeded."""
         return False
 
     @abstractmethod
@@ -262,4 +262,4 @@ class HostDriver(ABC):
 
     @abstractmethod
     def events(self) -> AsyncGenerator[NodeEvent, None]:
-        """Yield what happens to nodes, for ever. After a gap comes one `lost-sight` without a node."""
+        """Yield what happens to nodes, for ever. Before and after a gap comes a `lost-sight` without a node."""

@@ -38,6 +38,11 @@ class Seen:
     counted: float = 0.0
     stuck: bool = False
 
+    @property
+    def unanswered(self) -> bool:
+        """Whether the engine did not answer for it at the last look."""
+        return self.healthy is None and bool(self.faults)
+
     def after(self, before: Seen, now: float) -> Seen:
         """The same as it follows on what was found before."""
         same = self.healthy == before.healthy

@@ -107,7 +107,6 @@ class DockerEngine:
     def __init__(self, url: str, limits: DockerLimits | None = None) -> None:
         self.url = url
         self.limits = limits or DockerLimits()
-        self.away = False  # the last call got no answer; whoever follows the events is the first to find that
         self._client: Any = None
         self._connecting = threading.Lock()
         self._reads = SharedReads()
@@ -132,7 +131,7 @@ class DockerEngine:
         `timeout` is for how many seconds the engine may say nothing, None: as long as for any call.
         """
         connections, seconds = self.limits.calls + self.limits.commands, timeout or self.limits.timeout
-        client = self._noted(
+        client = _translated(
             lambda: docker.APIClient(base_url=self.url, version="auto", timeout=seconds, max_pool_size=connections),
             f"connect to the Docker engine at {self.url}",
         )
@@ -147,7 +146,7 @@ class DockerEngine:
     def blocking(self, what: str, call: Callable[[Any], T]) -> T:
         """As `run`, in the thread of whoever calls."""
         try:
-            return self._noted(lambda: call(self._connected()), what)
+            return _translated(lambda: call(self._connected()), what)
         except DockerError as error:
             if error.status != 400 or not _OTHER_VERSION.search(str(error)):
                 raise
@@ -157,15 +156,6 @@ class DockerEngine:
             if outdated is not None:
                 outdated.close()
             raise DockerError(str(error), unreachable=True) from error
-
-    def _noted(self, call: Callable[[], T], what: str) -> T:
-        try:
-            answer = _translated(call, what)
-        except DockerError as error:
-            self.away = error.unreachable
-            raise
-        self.away = False
-        return answer
 
     async def _in(self, pool: ThreadPoolExecutor, what: str, call: Callable[[Any], T]) -> T:
         loop = asyncio.get_running_loop()

@@ -49,7 +49,7 @@ class EventStream:
         self._lock = threading.Lock()
 
     async def events(self) -> AsyncGenerator[NodeEvent, None]:
-        """Yield events for ever; after each gap, and at the start, one `lost-sight`."""
+        """Yield events for ever; before and after each gap, and at the start, one `lost-sight`."""
         loop = asyncio.get_running_loop()
         threading.Thread(target=self._read, args=(loop,), name="docker-events", daemon=True).start()
         try:
@@ -78,11 +78,14 @@ class EventStream:
                 stream = self._open(last)
                 pause = RECONNECT_MIN
                 loop.call_soon_threadsafe(self._put, _LOST_SIGHT)
-                for event in stream:
-                    stamp = int(event.get("timeNano", 0))
-                    if stamp > last and (parsed := parse(event)) is not None:
-                        loop.call_soon_threadsafe(self._put, parsed)
-                    last = max(last, stamp)
+                try:
+                    for event in stream:
+                        stamp = int(event.get("timeNano", 0))
+                        if stamp > last and (parsed := parse(event)) is not None:
+                            loop.call_soon_threadsafe(self._put, parsed)
+                        last = max(last, stamp)
+                finally:  # the engine may have gone: an update has to know before it takes a neighbour away
+                    loop.call_soon_threadsafe(self._put, _LOST_SIGHT)
             except (DockerError, docker.errors.DockerException, requests.exceptions.RequestException) as error:
                 _log.warning("the events of the Docker engine cannot be read: %s; next try in %g s", error, pause)
             except RuntimeError:

@@ -10,7 +10,6 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from agents.docker.driver import DockerDriver
-from agents.docker.engine import DockerEngine, DockerError
 from agents.driver import HostUnreachable, NodeError
 from agents.health import Probe
 from tests.unit.agents.documents import spec
@@ -25,7 +24,7 @@ def execute() -> AsyncMock:
 
 def started(folder: Path, execute: AsyncMock) -> Any:
     """The driver of an agent that has just begun, with a node that runs."""
-    driver: Any = DockerDriver(Mock(execute=execute, away=False), Mock(), folder, Mock(), stop_grace=1)
+    driver: Any = DockerDriver(Mock(execute=execute), Mock(), folder, Mock(), stop_grace=1)
     driver._files.write(NODE)
     driver._files.claimed = Mock()
     driver.ended = AsyncMock(return_value=None)
@@ -112,17 +111,3 @@ async def test_one_that_was_never_begun_is_made_up_for(tmp_path: Path, execute: 
         await driver.neighbours(NODE)
     await driver.keep(NODE, "t1", "admitted")
     execute.assert_called_once()
-
-
-async def test_none_can_be_run_while_the_engine_is_away(tmp_path: Path, execute: AsyncMock) -> None:
-    """moby 30348: Docker does not come back. An update has to know before it takes a neighbour away."""
-    driver = started(tmp_path, execute)
-    engine = driver._engine = DockerEngine(f"unix://{tmp_path}")
-    assert not driver.is_unaware(NODE.node)
-    with pytest.raises(DockerError):
-        engine.new_client()  # as for the events
-    assert driver.is_unaware(NODE.node)
-    engine._client = Mock()
-    await engine.run("ask", lambda client: client.ping())
-    assert not driver.is_unaware(NODE.node)
-    engine.close()

@@ -2,16 +2,23 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import itertools
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
 import schemas
-from agents.driver import NodeError, NodeFacts
+from agents.docker.containers import Owner
+from agents.docker.engine import DockerError
+from agents.docker.events import EventStream
+from agents.driver import HostUnreachable, NodeError, NodeFacts
 from agents.health import Probe
 from agents.participant import AgentLimits, AgentParticipant
+from agents.spec import NodeSpec
 from agents.table import Mishap
 from agents.vault import METHODS, Vault
 from rdmp.enrolment import pki_files
@@ -19,6 +26,7 @@ from rdmp.participant import Effect, Refused, Transaction
 from rdmp.rpc import RpcError
 from tests.unit.agents.documents import document, neighbours, operation
 from tests.unit.agents.fake_driver import FakeDriver
+from tests.waiting import PATIENCE
 
 HEALTH = {"type": "tcp", "port": 80, "interval": 0.01, "deadline": 0.05}
 NO_VAULT = Vault(Path("/nonexistent"), pki_files(Path("/nonexistent")))
@@ -367,9 +375,28 @@ async def test_the_rate_of_connections_does_not_hide_why_a_program_ended(
         assert (last := table.mishap("shop-app-1")) is not None and last.reason == told
 
 
-async def test_only_a_node_with_an_on_change_can_be_unaware(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_is_unaware_while_the_engine_does_not_answer_for_it(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """moby 30348: Docker does not come back. It may also hang for one container, which says nothing of the others."""
+
+    async def probe(spec: NodeSpec) -> Probe:
+        if spec.node in hanging:
+            raise HostUnreachable("the engine did not answer in time")
+        return Probe(True, "checked")
+
     await stage.add("t1")
     await stage.add("t2", "shop-app-4", onChange={"command": ["reload"]})
-    monkeypatch.setattr(stage.driver, "is_unaware", lambda node: True)
-    nodes = (await stage.participant.call("health", {}, ignored))["nodes"]
-    assert [name for name, one in nodes.items() if one["unaware"]] == ["shop-app-4"]
+    monkeypatch.setattr(stage.driver, "probe", probe)
+    for hanging in (["shop-app-3"], ["shop-app-3", "shop-app-4"], []):
+        await stage.participant.restorer.restore()
+        nodes = (await stage.participant.call("health", {}, ignored))["nodes"]
+        assert [name for name, one in nodes.items() if one["unaware"]] == hanging[1:]
+
+
+async def test_nodes_are_looked_at_as_soon_as_the_engine_has_gone() -> None:
+    ends_at_once = MagicMock()
+    engine = Mock(new_client=Mock(side_effect=itertools.chain([ends_at_once], itertools.repeat(DockerError("gone")))))
+    async with contextlib.aclosing(EventStream(engine, Owner("lab", "h1")).events()) as events:
+        for _ in ("at the start", "at the end"):
+            assert (await asyncio.wait_for(anext(events), PATIENCE)).kind == "lost-sight"
