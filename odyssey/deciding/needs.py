@@ -107,6 +107,8 @@ def unaware(outlook: Outlook, network: Network, leaving: Iterable[NodeState], *,
     for user in state.addressing(network):
         stays = user.platform == network.platform and not state.rollout(user.key).moving
         if stays and outlook.sees(user).unaware and not ails(outlook, user) and not (moved and state.leaves(user.host)):
+            if outlook.sees(user).healthy is None:
+                return f"{user.name} cannot be told of new nodes until Docker on {user.host} answers"
             return f"{user.name} does not know the new nodes until its onChange succeeds"
     return None
 

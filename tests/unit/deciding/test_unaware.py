@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from odyssey.model.sight import way_on
 from odyssey.planning.goals import HostGoal, RestartGoal
 from tests.unit.deciding import test_places
 from tests.unit.deciding.cluster import WELL, Cluster
@@ -88,3 +89,13 @@ def test_a_restart_of_the_user_ends_the_wait() -> None:
     cluster.world.reach(RestartGoal("shop", "lb", 1))
     cluster.settle(10)
     assert not {old, "shop-lb-1"} & cluster.world.state.nodes.keys()
+
+
+def test_who_waits_for_docker_says_so() -> None:
+    cluster = used()
+    cluster.seen["shop-lb-1"] = replace(WELL, healthy=None, unaware=True)
+    host = cluster.world.state.nodes["shop-lb-1"].host
+    cluster.world.reach(RestartGoal("shop", "app", 1))
+    waits = cluster.go(1).waits["shop/app"]
+    assert waits == f"shop-lb-1 cannot be told of new nodes until Docker on {host} answers"
+    assert way_on(waits) == "restart that Docker"
