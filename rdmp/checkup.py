@@ -112,7 +112,8 @@ def unwritable(folder: Path) -> str | None:
         disk = room(folder)
     except OSError:
         return None
-    return "full" if disk["free"] < NO_DISK or disk.get("inodes", NO_INODES) < NO_INODES else None
+    limited = disk.get("size") != 0  # a tmpfs with size=0 takes any amount, and tells that nothing is free
+    return "full" if (limited and disk["free"] < NO_DISK) or disk.get("inodes", NO_INODES) < NO_INODES else None
 
 
 def of_disk(folder: Path, check: str = "disk") -> Finding:

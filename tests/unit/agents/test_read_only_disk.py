@@ -64,3 +64,14 @@ async def test_so_is_a_full_run_and_it_is_told(
     monkeypatch.setattr(driver, "_nics", AsyncMock())
     assert list(await driver.check([])) == [f"{OUT_OF_ORDER}: the file system of {run} is full"] * full
     assert (await driver.describe()).engine.get("full") == (str(run) if full else None)
+
+
+def test_a_tmpfs_without_a_limit_is_not_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With size=0 the kernel tells no blocks at all, and so no free ones."""
+    monkeypatch.setattr(checkup, "room", lambda _: {"free": 0, "size": 0, "inodes": 1000})
+    assert checkup.unwritable(tmp_path) is None
+
+
+@pytest.mark.parametrize("full", [["/run"], "/" * 5000], ids=["list", "long"])
+def test_a_host_cannot_call_just_anything_full(full: object) -> None:
+    assert schemas.validate("agent-observation#/properties/docker", {"version": "20", "full": full})
