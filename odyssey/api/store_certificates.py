@@ -52,7 +52,7 @@ class StoreCertificates:
         """What cannot be read or does not answer is left out: the store tells of that itself."""
         found = []
         for option, file in TLS_FILES.findall(self._url):
-            with contextlib.suppress(OSError, ValueError):
+            with contextlib.suppress(OSError, ValueError, x509.InvalidVersion):
                 chain = x509.load_pem_x509_certificates((path := Path(unquote(file))).read_bytes())
                 if option.lower() in ("sslrootcert", "tlscafile"):  # any of several CAs may be the one in use
                     chain.sort(key=lambda one: one.not_valid_after_utc, reverse=True)
@@ -60,9 +60,10 @@ class StoreCertificates:
         scheme, _, rest = self._url.partition("://")
         if scheme in _SERVERS and not any(option in rest for option in _PLAIN):
             for server in rest.partition("?")[0].partition("/")[0].rpartition("@")[2].split(","):
-                with contextlib.suppress(OSError, ValueError, EOFError):
-                    shown = await asyncio.wait_for(_shown(server, *_SERVERS[scheme]), self._timeout)
-                    found += _alarm(shown, server, "renew it, and let the server load it")
+                with contextlib.suppress(Exception):  # whoever answers is not verified, and may show anything
+                    if urlsplit(f"//{server}").hostname:  # else it would be some server of this machine
+                        shown = await asyncio.wait_for(_shown(server, *_SERVERS[scheme]), self._timeout)
+                        found += _alarm(shown, server, "renew it, and let the server load it")
         self._alarms = found
 
 

@@ -1,0 +1,26 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Whom the leader asks for the certificate of the store's database, and what it may be shown."""
+
+from __future__ import annotations
+
+from unittest.mock import AsyncMock
+
+import pytest
+from cryptography import x509
+
+from odyssey.api import store_certificates
+from odyssey.config import StoreSettings
+
+
+@pytest.mark.parametrize(("url", "asked"), [
+    ("postgresql://odyssey@db1,[fd00::2]:5433/odyssey", ["db1", "[fd00::2]:5433"]),
+    ("postgresql:///odyssey?host=db1", []),
+    ("postgresql://odyssey@:5433/odyssey", []),
+])  # fmt: skip
+async def test_each_named_server_is_asked_whatever_the_one_before_showed(
+    url: str, asked: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without a name it would be some server of this machine. OpenSSL serves a certificate of "version 4"."""
+    monkeypatch.setattr(store_certificates, "_shown", shown := AsyncMock(side_effect=x509.InvalidVersion("3", 3)))
+    await store_certificates.StoreCertificates(StoreSettings(url)).look()
+    assert [call.args[0] for call in shown.call_args_list] == asked
