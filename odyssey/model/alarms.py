@@ -22,6 +22,7 @@ from odyssey.model.sight import (
     FAILED_BEFORE,
     FIRST_WORK,
     IN_WORK,
+    KEEPS_FAILING,
     NO_QUOTA,
     NO_ROOM,
     STARTING,
@@ -349,6 +350,9 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     # A call starts the networks of a platform in turn.
     nodes = f"node/{platform}-" if why.startswith(IN_WORK) else f"node/{platform}-{network}-"
     changing = any(one == network_document(key) or one.startswith(nodes) for one in sight.held)
+    if why.startswith(KEEPS_FAILING):
+        remedy = "mend what that names; then it goes on by itself. odysseyctl events has the whole reason"
+        yield Alarm(Severity.MAJOR, f"rollout/{key}", f"{key} is not as wanted{because(waits)}", remedy)
     wanted = sight.documents[network_document(key)]["count"]
     scale: Json = _defined(sight, key).get("scale", {})
     phases = [node["phase"] for node in sight.nodes_of(key)]

@@ -40,7 +40,8 @@ PROVING = "new nodes have to prove themselves"
 UNTIL_RESUMED = "(odysseyctl deciding resume)"
 AFTER_A_PAUSE = "the next node is started after a pause"
 FAILED_BEFORE = " failed before: "
-"""What a network waits for quotes a node that failed only behind one of these three."""
+KEEPS_FAILING = "a step of odysseyd fails again and again: "
+"""What a network waits for quotes a node or participant that failed only behind one of these four."""
 MEND_REFUSAL = "mend what it was refused for; odysseyctl events --topic switch.refused has the whole reason"
 """The remedy for a switch that the controller turns away."""
 
@@ -345,7 +346,7 @@ def shortened(text: str) -> str:
 
 def own_words(waits: str) -> str:
     """What a network waits for, without what it quotes: a node may print the very words that mark a cause."""
-    for mark in (UNTIL_RESUMED, AFTER_A_PAUSE, FAILED_BEFORE):
+    for mark in (UNTIL_RESUMED, AFTER_A_PAUSE, FAILED_BEFORE, KEEPS_FAILING):
         waits = "".join(waits.partition(mark)[:2])
     return waits
 

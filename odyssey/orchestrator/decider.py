@@ -28,6 +28,7 @@ from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
+from odyssey.orchestrator.setbacks import Setbacks
 from odyssey.orchestrator.steps import STALE_SECONDS
 from odyssey.orchestrator.witnesses import Witnesses
 from odyssey.planning.builder import ABSENT
@@ -90,6 +91,7 @@ class Decider:
         self._callers = Callers(questions)
         self._tries: dict[str, Tries] = {}
         self._refused: dict[str, Tries] = {}
+        self._setbacks = Setbacks()
         self._needs: Mapping[str, Need] = {}
         self._thawed = self._is_frozen = False
         self._condemned: set[str] = set()
@@ -275,7 +277,7 @@ class Decider:
     @property
     def waits(self) -> Mapping[str, str]:
         """By network (``shop/app``), why it is not as wanted yet."""
-        return {**self._engine.still_waits(), **self._engine.doing()}
+        return {**self._engine.still_waits(), **self._setbacks.waits(self._now()), **self._engine.doing()}
 
     @property
     def frozen(self) -> str | None:
@@ -330,6 +332,7 @@ class Decider:
             ill = [state.nodes[name] for name in decision.ill if name in state.nodes]
             away = self._missing(decision)
             answer = await self._engine.pursue(decision.goal, decision.reason, SUBJECT)
+            self._setbacks.ended(decision, answer, self._now())
             if isinstance(decision.goal, StopAgainGoal):
                 self._rests[decision.subject] = asyncio.get_running_loop().time() + AGAIN_SECONDS
             elif answer["state"] == "failed" and wish is not None:

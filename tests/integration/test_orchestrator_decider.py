@@ -11,7 +11,9 @@ from unittest.mock import AsyncMock, Mock, patch
 import pytest
 
 from odyssey.deciding import decide, joining
+from odyssey.model.alarms import alarms_of_platform
 from odyssey.model.ipam import AddressPool
+from odyssey.model.sight import Sight
 from odyssey.orchestrator.steps import _tried
 from odyssey.planning.goals import RetireGoal, WithdrawGoal
 from rdmp.participant_core import INTERRUPTED
@@ -69,6 +71,23 @@ async def test_what_fails_is_not_tried_again_at_once(world: World) -> None:
     for _ in range(5):
         await world.decide()
     assert len(world.view.entries) == before + 1
+
+
+async def test_what_fails_for_a_minute_is_told_until_it_succeeds(world: World) -> None:
+    await world.apply(platform({"app": network(1, count=2)}))
+    world.runner.fate = lambda title: "aborted" if title.startswith("retire") else "done"
+    await world.call("scaleNetwork", "down", {"platform": "shop", "Network": {"name": "app", "count": 1}})
+
+    async def told_later() -> bool:
+        world.decider._zero += 31
+        world.decider._rests.clear()
+        await world.decide()
+        sight = Sight(time.time(), world.view.documents, waits=world.decider.waits)
+        return any("fails again and again" in one.text for one in alarms_of_platform(sight, "shop"))
+
+    assert [await told_later() for _ in range(4)] == [False, False, False, True], "the first look is at its drain"
+    world.runner.fate = lambda title: "done"
+    assert not await told_later()
 
 
 async def test_only_an_agent_that_answers_can_lack_a_node(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
