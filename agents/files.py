@@ -118,7 +118,7 @@ class NodeFiles:
         document, standing = spec.neighbours, _standing(path)
         newest = standing is None or int(standing["revision"]) <= int(document["revision"])
         if newest:
-            _replace(path, f"{json.dumps(document, indent=1, sort_keys=True)}\n".encode(), PUBLIC_FILE)
+            write_once(path, f"{json.dumps(document, indent=1, sort_keys=True)}\n".encode())
         else:
             document = standing or {}
         at = spec.attachment
@@ -198,7 +198,7 @@ def _standing(path: Path) -> Mapping[str, Any] | None:
 
 
 def write_once(path: Path, content: bytes, mode: int = PUBLIC_FILE) -> None:
-    """Write a file that containers hold bound: it must not be replaced while it is right."""
+    """Write a file unless it is right: containers may hold it bound, and the disk may be full."""
     if not path.exists() or path.read_bytes() != content:
         _replace(path, content, mode)
 

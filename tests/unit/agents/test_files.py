@@ -86,6 +86,14 @@ def test_a_newer_neighbours_document_is_never_overwritten(files: NodeFiles) -> N
     assert json.loads(path.read_text())["revision"] == 5
 
 
+def test_files_that_are_right_need_no_room_on_the_disk(files: NodeFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+    files.write(spec())
+    monkeypatch.setattr(os, "open", Mock(side_effect=OSError(28, "No space left on device")))
+    files.write(spec())
+    with pytest.raises(OSError, match="No space"):
+        files.write(spec(neighbours=neighbours("shop-app-3", 99)))
+
+
 def test_a_torn_neighbours_document_is_replaced(files: NodeFiles) -> None:
     files.write(spec())
     path = files.run_folder("shop-app-3") / "neighbours.json"
