@@ -204,7 +204,7 @@ class HostDriver(ABC):
         """Remove what this driver made on the host for nodes that have gone."""
 
     def is_unaware(self, node: str) -> bool:
-        """Tell whether the program of a node has yet to hear of its neighbours: its last onChange has not succeeded."""
+        """Tell whether the program of a node has yet to hear of its neighbours, by their file or its onChange."""
         return False
 
     @abstractmethod

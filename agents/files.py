@@ -51,6 +51,7 @@ class NodeFiles:
 
     def __init__(self, root: Path) -> None:
         self._root = root
+        self.behind: set[str] = set()  # nodes whose last neighbours could not be written, as on a full disk
         root.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def run_folder(self, node: str) -> Path:
@@ -118,7 +119,12 @@ class NodeFiles:
         document, standing = spec.neighbours, _standing(path)
         newest = standing is None or int(standing["revision"]) <= int(document["revision"])
         if newest:
-            write_once(path, f"{json.dumps(document, indent=1, sort_keys=True)}\n".encode())
+            try:
+                write_once(path, f"{json.dumps(document, indent=1, sort_keys=True)}\n".encode())
+            except OSError:
+                self.behind.add(spec.node)
+                raise
+            self.behind.discard(spec.node)
         else:
             document = standing or {}
         at = spec.attachment
@@ -142,6 +148,7 @@ class NodeFiles:
 
     def remove(self, node: str) -> None:
         """Remove everything of a node, its claim last."""
+        self.behind.discard(node)
         folder = self._root / node
         if not folder.exists():
             return

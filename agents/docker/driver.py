@@ -379,7 +379,7 @@ class DockerDriver(HostDriver):
         raise NodeError(f"node {spec.node} was not told of its new neighbours: {how}; it reads them when it starts")
 
     def is_unaware(self, node: str) -> bool:
-        return self._on_change.is_owed(node)
+        return self._on_change.is_owed(node) or node in self._files.behind
 
     @as_node_errors
     async def control(self, spec: NodeSpec, method: str, params: Mapping[str, Any], limit: float) -> Mapping[str, Any]:

@@ -96,7 +96,7 @@ def awaited(outlook: Outlook, network: Network) -> str | None:
 
 
 def unaware(outlook: Outlook, network: Network, leaving: Iterable[NodeState], *, moved: bool = False) -> str | None:
-    """Why nodes stay for a user whose onChange fails: it would lose the last ones that it knows.
+    """Why nodes stay for a user whose onChange or disk fails: it would lose the last ones that it knows.
 
     Not for one of another platform, which could so stop every update; nor for one that is being updated itself, or
     `moved` as they are, which may be the remedy and wait for these.
@@ -107,6 +107,8 @@ def unaware(outlook: Outlook, network: Network, leaving: Iterable[NodeState], *,
     for user in state.addressing(network):
         stays = user.platform == network.platform and not state.rollout(user.key).moving
         if stays and outlook.sees(user).unaware and not ails(outlook, user) and not (moved and state.leaves(user.host)):
+            if not ((made := state.definition(user)) and made.on_change):
+                return f"{user.name} does not know the new nodes until the disk of {user.host} takes their list"
             if outlook.sees(user).healthy is None:
                 return f"{user.name} cannot be told of new nodes until Docker on {user.host} answers"
             return f"{user.name} does not know the new nodes until its onChange succeeds"

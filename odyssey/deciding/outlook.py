@@ -24,7 +24,7 @@ class NodeSeen:
     `healthy` is None while nobody looked; it has been so for `seconds`. `failures` are its bad checks in a row,
     `deaths` how often its program ended lately. `reason` says what is wrong. `told` names the content of its neighbours
     file, and `draining` is whether that says so; None if the agent does not tell. `unaware`: its last onChange has not
-    succeeded, or the next one cannot.
+    succeeded, or the next one cannot, or that file could not be written.
     """
 
     healthy: bool | None = None

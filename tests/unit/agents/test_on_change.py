@@ -5,14 +5,14 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
 from agents.docker.driver import DockerDriver
 from agents.driver import HostUnreachable, NodeError
 from agents.health import Probe
-from tests.unit.agents.documents import spec
+from tests.unit.agents.documents import neighbours, spec
 
 NODE = spec(onChange={"command": ["reload"], "timeout": 60}, health=None)
 
@@ -111,3 +111,12 @@ async def test_one_that_was_never_begun_is_made_up_for(tmp_path: Path, execute: 
         await driver.neighbours(NODE)
     await driver.keep(NODE, "t1", "admitted")
     execute.assert_called_once()
+
+
+async def test_a_node_without_one_is_unaware_until_its_file_is_written(tmp_path: Path, execute: AsyncMock) -> None:
+    driver, later = started(tmp_path, execute), spec(neighbours=neighbours(NODE.node, 99))
+    with patch("agents.files._replace", side_effect=OSError(28, "No space left on device")), pytest.raises(NodeError):
+        await driver.neighbours(later)
+    assert driver.is_unaware(NODE.node)
+    driver._files.write(later)  # as the restoring loop does
+    assert not driver.is_unaware(NODE.node)

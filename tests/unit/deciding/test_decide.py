@@ -289,7 +289,7 @@ def test_an_update_waits_for_a_user_whose_on_change_fails_unless_that_is_updated
     outlook = cluster.look()
     found = decide(replace(outlook, seen={**outlook.seen, user.name: replace(outlook.seen[user.name], unaware=True)}))
     assert ("shop/app" not in found.held) is mended
-    assert mended or f"{user.name} does not know the new nodes" in found.waits["shop/app"]
+    assert mended or f"{user.name} does not know the new nodes until the disk of" in found.waits["shop/app"]
     assert "shop/app" not in decide(outlook).held
 
 
