@@ -107,10 +107,10 @@ def unaware(outlook: Outlook, network: Network, leaving: Iterable[NodeState], *,
     for user in state.addressing(network):
         stays = user.platform == network.platform and not state.rollout(user.key).moving
         if stays and outlook.sees(user).unaware and not ails(outlook, user) and not (moved and state.leaves(user.host)):
-            if not ((made := state.definition(user)) and made.on_change):
-                return f"{user.name} does not know the new nodes until the disk of {user.host} takes their list"
             if outlook.sees(user).healthy is None:
                 return f"{user.name} cannot be told of new nodes until Docker on {user.host} answers"
+            if not ((made := state.definition(user)) and made.on_change):
+                return f"{user.name} does not know the new nodes until the disk of {user.host} takes their list"
             return f"{user.name} does not know the new nodes until its onChange succeeds"
     return None
 
