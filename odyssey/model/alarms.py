@@ -306,7 +306,11 @@ def _healed(sight: Sight, node: Json, *, runs: bool) -> str:
     if sight.hung:  # and takes the packets of programs that are well
         command = fabric_alarms.way_out(sight, sight.hung[0]) or "look there first"
         return f"the cause is likely {named(sight.hung)}, which may hang: {command}; else {look}"
-    return f"{look}; if it hangs, on {host}: docker restart {name}"
+    look += f"; if it hangs, on {host}: docker restart {name}"
+    if (needs := sight.needs.get(_key(node))) and not _serves(sight, _key(node)):
+        # The kernel accepts connections for a program that hangs, so its own check may pass.
+        return f"see first whether {named(needs)}, which it needs, answers (docs/operations.md, 5); else {look}"
+    return look
 
 
 def _restarted(sight: Sight, nodes: Iterable[Json]) -> Iterator[Alarm]:

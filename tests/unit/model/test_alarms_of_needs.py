@@ -59,3 +59,9 @@ def test_a_network_that_sleeps_is_blamed_for_ill_users_only_while_it_is_held(hol
     del state["node/shop-db-1"]
     agents = {**sight().agents, "h1": observed("h1", shop_app_1={"healthy": False})}
     assert ("scaled to 0" in one(sight(documents=state, agents=agents)).remedy) == blamed
+
+
+def test_what_all_ill_nodes_need_is_suspected_although_its_check_passes() -> None:
+    seen = needing({"app": ["db"], "db": []})
+    seen.agents["h1"]["nodes"]["blog-app-1"]["healthy"] = False  # type: ignore[index]
+    assert one(seen).remedy.startswith("see first whether blog/db, which it needs, answers")
