@@ -51,7 +51,7 @@ class NodeFiles:
 
     def __init__(self, root: Path) -> None:
         self._root = root
-        self.behind: set[str] = set()  # nodes whose last neighbours could not be written, as on a full disk
+        self.behind: dict[str, str] = {}  # by node, why its last neighbours could not be written, as on a full disk
         root.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def run_folder(self, node: str) -> Path:
@@ -118,20 +118,18 @@ class NodeFiles:
         path = self.run_folder(spec.node) / _NEIGHBOURS
         document, standing = spec.neighbours, _standing(path)
         newest = standing is None or int(standing["revision"]) <= int(document["revision"])
-        if newest:
-            try:
-                write_once(path, f"{json.dumps(document, indent=1, sort_keys=True)}\n".encode())
-            except OSError:
-                self.behind.add(spec.node)
-                raise
-            self.behind.discard(spec.node)
-        else:
-            document = standing or {}
+        document = document if newest else standing or {}
         at = spec.attachment
         own = (at.address, *([at.address6] if at.address6 else []))
-        names = hosts(spec.node, spec.platform, spec.network, own, document)
-        _write_in_place(self.hosts_file(spec.node), names)
-        _write_in_place(self.resolv_file(spec.node), resolver(document))
+        try:
+            if newest:
+                write_once(path, f"{json.dumps(document, indent=1, sort_keys=True)}\n".encode())
+            _write_in_place(self.hosts_file(spec.node), hosts(spec.node, spec.platform, spec.network, own, document))
+            _write_in_place(self.resolv_file(spec.node), resolver(document))
+        except OSError as error:
+            self.behind[spec.node] = f"its new neighbours cannot be written: {error.strerror}"
+            raise
+        self.behind.pop(spec.node, None)
         return newest
 
     def note_unaware(self, node: str, unaware: bool) -> None:
@@ -148,7 +146,7 @@ class NodeFiles:
 
     def remove(self, node: str) -> None:
         """Remove everything of a node, its claim last."""
-        self.behind.discard(node)
+        self.behind.pop(node, None)
         folder = self._root / node
         if not folder.exists():
             return

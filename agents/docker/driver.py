@@ -195,7 +195,7 @@ class DockerDriver(HostDriver):
     @as_node_errors
     async def keep(self, spec: NodeSpec, tx: str, phase: Phase) -> Sequence[str]:
         actions = await self._containers.mend(spec, tx, phase)
-        if not actions:  # a program that has just been started gets time to listen
+        if not actions and spec.node not in self._files.behind:  # one that has just been started gets time to listen
             await self._on_change.again(spec.node, spec.on_change)
         return actions
 
@@ -250,7 +250,8 @@ class DockerDriver(HostDriver):
     @as_node_errors
     async def probe(self, spec: NodeSpec) -> Probe:
         found = await self._probe(spec)
-        return replace(found, remark=self._on_change.fault(spec.node) or found.remark)
+        untold = self._files.behind.get(spec.node) or self._on_change.fault(spec.node)
+        return replace(found, remark=untold or found.remark)
 
     async def _probe(self, spec: NodeSpec) -> Probe:
         if spec.is_task:

@@ -338,7 +338,7 @@ class NodeContainers:
         found = None if document is None else Container.parse(document)
         return found if found is not None and self._owner.owns(found.labels) else None
 
-    def _claim_and_write(self, spec: NodeSpec, claim: Claim) -> Claim:
+    def _claim_and_write(self, spec: NodeSpec, claim: Claim, *, starts: bool = False) -> Claim:
         """Write the node's files, and return its claim, which stands from then on.
 
         The claim comes first, so that whatever follows can be traced to its transaction.
@@ -347,14 +347,18 @@ class NodeContainers:
         if standing is None or standing.tx != claim.tx:
             self._files.claim(claim)
             standing = claim
-        self._files.write(spec)
+        try:
+            self._files.write(spec)
+        except OSError:  # a program that runs is not ill for its old neighbours: updates wait for it
+            if starts or spec.node not in self._files.behind:
+                raise
         return standing
 
     async def _place(self, spec: NodeSpec, claim: Claim) -> Paths:
         """Write everything that a workload needs to start."""
 
         def place() -> Paths:
-            self._claim_and_write(spec, claim)
+            self._claim_and_write(spec, claim, starts=True)
             return Paths(
                 run=self._files.run_folder(spec.node),
                 hosts=self._files.hosts_file(spec.node),

@@ -3,18 +3,21 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock, patch
+from unittest.mock import AsyncMock, MagicMock, Mock, patch
 
 import pytest
 
 from agents.docker.driver import DockerDriver
+from agents.docker.node import NodeContainers
 from agents.driver import HostUnreachable, NodeError
 from agents.health import Probe
 from tests.unit.agents.documents import neighbours, spec
 
 NODE = spec(onChange={"command": ["reload"], "timeout": 60}, health=None)
+FULL = OSError(28, "No space left on device")
 
 
 @pytest.fixture
@@ -115,8 +118,42 @@ async def test_one_that_was_never_begun_is_made_up_for(tmp_path: Path, execute: 
 
 async def test_a_node_without_one_is_unaware_until_its_file_is_written(tmp_path: Path, execute: AsyncMock) -> None:
     driver, later = started(tmp_path, execute), spec(neighbours=neighbours(NODE.node, 99))
-    with patch("agents.files._replace", side_effect=OSError(28, "No space left on device")), pytest.raises(NodeError):
+    with patch("agents.files._replace", side_effect=FULL), pytest.raises(NodeError):
         await driver.neighbours(later)
     assert driver.is_unaware(NODE.node)
     driver._files.write(later)  # as the restoring loop does
+    assert not driver.is_unaware(NODE.node)
+
+
+async def test_a_node_is_unaware_while_only_its_hosts_file_is_behind(tmp_path: Path, execute: AsyncMock) -> None:
+    driver = started(tmp_path, execute)
+    with patch("agents.files._write_in_place", side_effect=FULL), pytest.raises(NodeError):
+        await driver.neighbours(spec(neighbours=neighbours(NODE.node, 99)))
+    assert driver.is_unaware(NODE.node)
+
+
+async def test_a_node_whose_file_is_behind_is_kept_and_told_once_that_is_written(
+    tmp_path: Path, execute: AsyncMock
+) -> None:
+    driver, later = started(tmp_path, execute), NODE.with_neighbours(neighbours(NODE.node, 99))
+    execute.return_value = Mock(code=0)
+    running = Mock(tx="t1")
+    driver._files.claimed.return_value = running
+    containers = AsyncMock(_files=driver._files, open_namespace=MagicMock())
+    containers._both.return_value = running, running
+    containers._plugs.mend.return_value = []
+    containers._mend_workload.return_value = running
+    containers._claim_and_write = partial(NodeContainers._claim_and_write, containers)
+    driver._containers.mend = partial(NodeContainers.mend, containers)
+    with patch("agents.files._replace", side_effect=FULL):
+        with pytest.raises(NodeError):
+            await driver.neighbours(later)
+        await driver.keep(later, "t1", "admitted")  # an error counts as a failed check; nobody waits for the ill
+        assert driver.is_unaware(NODE.node)
+        assert "neighbours" in (await driver.probe(later)).remark
+        with pytest.raises(OSError, match="No space"):
+            await NodeContainers._place(containers, later, running)  # no program starts on the old ones
+    execute.assert_not_called()
+    await driver.keep(later, "t1", "admitted")
+    execute.assert_called_once()
     assert not driver.is_unaware(NODE.node)
