@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import random
 from collections.abc import Mapping
 from dataclasses import replace
@@ -30,13 +29,12 @@ ILL = NodeSeen(healthy=False, failures=9, reason="no answer")
 
 
 class Judged(World):
-    """Each operation of the controller has to pass its real ledger, with keys in the order in which RDMP sends them."""
+    """Each operation of the controller has to pass its real ledger."""
 
     def _prepare(self, name: str, operation: Mapping[str, Any]) -> None:
         if name == CONTROLLER:
             held = {key: {"seq": 1, "document": one} for key, one in whole_intent(self.state).items()}
-            sent = json.loads(json.dumps(operation, sort_keys=True))
-            Ledger.restored(held, []).prepared(OpenTransaction.of("tx", 2, sent))
+            Ledger.restored(held, []).prepared(OpenTransaction.of("tx", 2, operation))
         super()._prepare(name, operation)
 
 
