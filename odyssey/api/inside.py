@@ -17,6 +17,7 @@ from odyssey.api.roles import AccessRole, Permission, authorise, authorise_node,
 from odyssey.api.runs import Runs, told
 from odyssey.audit.recorder import Recorder
 from odyssey.model.naming import network_key
+from odyssey.model.state import RUN, TASK
 from odyssey.orchestrator.shares import Holder, require_share
 from odyssey.state.view import StateView
 from rdmp.events import EventLog
@@ -70,7 +71,8 @@ class Inside:
             return await recording(lambda: self._runs.run(by, params, near, share))
         node = params["node"]
         place = await self._place(node, gone=method == "logs", before=params.get("gone", False))
-        if place is None and method != "logs" and (new := self._starting(node)) is not None:
+        new = self._starting(node) if place is None and method != "logs" else None
+        if new is not None and new["phase"] not in (TASK, RUN):  # those never become healthy
             authorise_node(peer, Permission(method, new["platform"], new["network"]), node, self._roles)
             why = f"{node} is still being started on {new['host']}, and cannot be entered before it is healthy"
             raise RpcError("not_found", f"{why}; odysseyctl logs {node} tells what it does")

@@ -57,7 +57,7 @@ async def test_roles_for_one_platform_leave_streams_to_a_host_for_others(monkeyp
     ("platform", "told"), [("shop", "shop-db-1 is still being started on h3"), ("vault", "there is no node vault-db-1")]
 )
 async def test_a_node_that_is_being_started_is_denied_only_to_who_may_not_see_it(platform: str, told: str) -> None:
-    starting = Mock(return_value={"platform": platform, "network": "db", "host": "h3"})
+    starting = Mock(return_value={"platform": platform, "network": "db", "host": "h3", "phase": "admitted"})
     streams = inside.Inside(Mock(documents=NODES), Mock(), Mock(), ROLES, Mock(), starting, Mock())
     with pytest.raises(RpcError, match=told):
         await streams.stream(Caller("lab", "user", "bob"), "exec", {"node": f"{platform}-db-1"}, Mock())
