@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import ssl
 import struct
 import time
@@ -22,6 +23,7 @@ from odyssey.model.alarm import URGENCY, Alarm
 from odyssey.state.opening import TLS_FILES
 from rdmp.tls import OVERDUE, days_left
 
+_log = logging.getLogger(__name__)
 LOOK_SECONDS = 3600.0
 """Between two looks, for a database may log each as a client that gave up."""
 AGAIN_SECONDS = 60.0
@@ -49,7 +51,7 @@ class StoreCertificates:
             await asyncio.sleep(AGAIN_SECONDS if self._alarms else LOOK_SECONDS)
 
     async def look(self) -> None:
-        """What cannot be read or does not answer is left out: the store tells of that itself."""
+        """A file that cannot be read is left out: the store tells of that itself."""
         found = []
         for option, file in TLS_FILES.findall(self._url):
             with contextlib.suppress(OSError, ValueError, x509.InvalidVersion):
@@ -60,10 +62,12 @@ class StoreCertificates:
         scheme, _, rest = self._url.partition("://")
         if scheme in _SERVERS and not any(option in rest for option in _PLAIN):
             for server in rest.partition("?")[0].partition("/")[0].rpartition("@")[2].split(","):
-                with contextlib.suppress(Exception):  # whoever answers is not verified, and may show anything
+                try:
                     if urlsplit(f"//{server}").hostname:  # else it would be some server of this machine
                         shown = await asyncio.wait_for(_shown(server, *_SERVERS[scheme]), self._timeout)
                         found += _alarm(shown, server, "renew it, and let the server load it")
+                except Exception as error:  # whoever answers is not verified, and may show anything
+                    _log.warning("the certificate of %s cannot be read, so nothing tells its end: %r", server, error)
         self._alarms = found
 
 
