@@ -64,7 +64,7 @@ def rm(
     known = app.ask("volume.list", {"platform": platform or None})["volumes"]
     wanted = _unused(app, known) if unused else [_find(known, name) for name in dict.fromkeys(names)]
     if not wanted:
-        app.out.note("there is no volume that no node uses")
+        app.out.note("there is no unused volume to remove")
         return
     asks = sys.stdin.isatty() and sys.stderr.isatty()
     if unused and not (yes or chosen.dry_run or asks):
