@@ -113,9 +113,7 @@ class Bus:
         await self._decisions.give_up(tx, operator, names, reason)
         self._hub.changed()
         self.carry_out(tx)
-        await self._hub.until(
-            lambda: set(names).isdisjoint(self._view.entries[tx].record.missing()), _SETTLE_SECONDS
-        )
+        await self._hub.until(lambda: set(names).isdisjoint(self._view.entries[tx].record.missing()), _SETTLE_SECONDS)
         return self._view.entries[tx].summary()
 
     def carry_out(self, tx: str) -> None:

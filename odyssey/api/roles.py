@@ -121,10 +121,14 @@ class Forbidden(RpcError):
     """The subject lacks a permission; the text names both."""
 
     def __init__(self, subject: Subject, permission: Permission, advice: str = "") -> None:
-        why = _barred(subject, permission) or advice or (
-            f"a role must allow service {permission.service!r}"
-            + (f", platform {permission.platform!r}" if permission.platform else "")
-            + (f", network {permission.network!r}" if permission.network else "")
+        why = (
+            _barred(subject, permission)
+            or advice
+            or (
+                f"a role must allow service {permission.service!r}"
+                + (f", platform {permission.platform!r}" if permission.platform else "")
+                + (f", network {permission.network!r}" if permission.network else "")
+            )
         )
         if subject.role == "user" and not (advice or _barred(subject, permission)):
             words = permission.service, "/".join(filter(None, (permission.platform, permission.network)))

@@ -44,7 +44,8 @@ class Scaling:
         standings, last = self._scaler.standings, self._scaler.last.get(key)
         needed = (other for other in network.depends_on if other in standings and other.startswith(f"{platform}/"))
         return {
-            **self.standing(network, state), "waits": self._decider.waits.get(key),
+            **self.standing(network, state),
+            "waits": self._decider.waits.get(key),
             "rules": [_rule(window) for window in standings[key].windows] if key in standings else [],
             "nodes": [self._node(network, node) for node in state.nodes_of(key)],
             "atLeast": self._scaler.load.demands.get(key, Demand()).at_least,

@@ -89,9 +89,7 @@ def port_rows(fabric: Mapping[str, Any]) -> list[Row]:
 
 def link_rows(fabric: Mapping[str, Any]) -> list[Row]:
     """One row for each trunk."""
-    return [
-        {"a": _end(link["a"]), "b": _end(link["b"]), "state": up_word(link["up"])} for link in fabric["links"]
-    ]
+    return [{"a": _end(link["a"]), "b": _end(link["b"]), "state": up_word(link["up"])} for link in fabric["links"]]
 
 
 def _end(port: Mapping[str, Any]) -> str:

@@ -82,9 +82,7 @@ class Output:
         """A message: never mixed with data."""
         click.echo(clean(text), err=True)
 
-    def table(
-        self, shape: Sequence[Column], rows: Sequence[Mapping[str, Any]], empty: str, heading: str = ""
-    ) -> None:
+    def table(self, shape: Sequence[Column], rows: Sequence[Mapping[str, Any]], empty: str, heading: str = "") -> None:
         """A table, below its heading if it has one, or the sentence `empty` on stderr if there are no rows.
 
         On a terminal it has the columns that fit (`-o wide`: all), elsewhere always all.

@@ -107,9 +107,7 @@ def _service_call(service: str, system: Mapping[str, Any], options: CallOptions)
     }
 
 
-def carry_out(
-    app: App, service: str, system: Mapping[str, Any], options: CallOptions
-) -> None:
+def carry_out(app: App, service: str, system: Mapping[str, Any], options: CallOptions) -> None:
     """Make the call, show its progress and its answer; ends the command with the exit code that fits."""
     finish(app, submit(app, service, system, options))
 

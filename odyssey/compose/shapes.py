@@ -220,8 +220,11 @@ _SHAPES: Mapping[str, Callable[[Any, Callable[[str], str]], Any]] = {
     "dns_search": lambda value, _: listed(value),
     "networks": lambda value, _: mapping(value),
     "models": lambda value, _: mapping(value),
-    "extra_hosts": lambda value, _: [f"{name}={where}" for name, where in value.items()]
-    if isinstance(value, Mapping) else [text(item) for item in value],
+    "extra_hosts": lambda value, _: (
+        [f"{name}={where}" for name, where in value.items()]
+        if isinstance(value, Mapping)
+        else [text(item) for item in value]
+    ),
     **dict.fromkeys(("environment", "labels", "annotations", "sysctls"), lambda value, _: mapping(value)),
 }
 """What has more than one form."""

@@ -21,7 +21,7 @@ HELD = 5
 """After so many failures in a row nobody goes on but by a person's word."""
 
 FOUND_SECONDS = 10.0
-"""So long after a node begins to serve, those that need it may still look ill: their checks are seconds apart."""
+"""So long after a node begins to serve, those that need it may still be ill: they have yet to connect again."""
 
 
 def ailment(seen: NodeSeen, network: Network) -> str | None:
@@ -46,11 +46,11 @@ def ends_on_trial(outlook: Outlook, network: Network, node: NodeState) -> int:
     return outlook.sees(node).deaths if tried and network.update.soak else 0
 
 
-def missing(outlook: Outlook, network: Network) -> str | None:
-    """A network that `network` needs and of which no node serves, or not for long yet; None if there is none."""
+def missing(outlook: Outlook, network: Network, longer: float = 0.0) -> str | None:
+    """A network that `network` needs and of which no node has served for `FOUND_SECONDS` and so much `longer`."""
     for key in sorted(network.ordered):
         wanted, nodes = outlook.state.networks.get(key), outlook.state.admitted(key)
-        if wanted is not None and wanted.count and not any(_serves(outlook, node) for node in nodes):
+        if wanted is not None and wanted.count and not any(_serves(outlook, node, longer) for node in nodes):
             return key
     return None
 
@@ -68,10 +68,10 @@ def unstarted(outlook: Outlook, network: Network) -> Wait | None:
     return None
 
 
-def _serves(outlook: Outlook, node: NodeState) -> bool:
+def _serves(outlook: Outlook, node: NodeState, longer: float) -> bool:
     """Whether others have had the time to find a node; one of which nobody tells is taken to be well."""
     seen = outlook.sees(node)
-    return seen.healthy is None or outlook.served(node) >= FOUND_SECONDS
+    return seen.healthy is None or outlook.served(node) >= FOUND_SECONDS + longer
 
 
 def awaited(outlook: Outlook, network: Network) -> Wait | None:

@@ -76,9 +76,7 @@ def giver(holders: Collection[str], entitled: Collection[str]) -> str | None:
     return min(holders, key=lambda host: (host not in entitled, host), default=None)
 
 
-def _forget(
-    key: str, secret: Secret, here: Mapping[str, frozenset[str]], wanted: frozenset[str]
-) -> Iterator[Forget]:
+def _forget(key: str, secret: Secret, here: Mapping[str, frozenset[str]], wanted: frozenset[str]) -> Iterator[Forget]:
     for host, versions in here.items():
         if old := sorted(one for one in versions - wanted if number(one) <= secret.number):
             yield Forget(key, tuple(old), host)

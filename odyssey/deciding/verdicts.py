@@ -3,11 +3,12 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from odyssey.deciding.needs import DEATHS, HELD, ailment, ails, held_back, missing, unaware, untold
+from odyssey.deciding.needs import DEATHS, FOUND_SECONDS, HELD, ailment, ails, held_back, missing, unaware, untold
 from odyssey.deciding.outlook import Outlook
 from odyssey.model.hosts import DRAINING
 from odyssey.model.keeping import site_name, site_text
@@ -144,8 +145,31 @@ def last_one(outlook: Outlook, node: NodeState) -> str | None:
 
 def common_cause(outlook: Outlook, network: Network) -> str | None:
     """Why the trouble of a network's nodes is likely none of their own, so that others would have it too."""
+    if (most := _most_ill(outlook, network)) is not None:
+        return most
+    # They do not recover in step either, and only the next check of each shows it.
+    check = network.health["interval"] + network.health["timeout"]
+    if outlook.now - outlook.outages.get(network.key, -math.inf) < FOUND_SECONDS + check:
+        return f"most nodes of {network.key} were ill a moment ago"
+    if (needed := missing(outlook, network, check)) is not None:
+        return f"no node of {needed} has served for long enough, which it needs"
+    return None
+
+
+def outages(outlook: Outlook) -> dict[str, float]:
+    """`Outlook.outages` for the next look."""
     state = outlook.state
-    nodes = state.admitted(network.key)
+    found = {key: at for key, at in outlook.outages.items() if key in state.networks}
+    troubled = (state.nodes[name] for name, seen in outlook.seen.items() if seen.failures or seen.deaths)
+    for key in {node.key for node in troubled if ails(outlook, node)}:
+        if (network := state.network(key)) is not None and _most_ill(outlook, network) is not None:
+            found[key] = outlook.now
+    return found
+
+
+def _most_ill(outlook: Outlook, network: Network) -> str | None:
+    """How many nodes of a network are ill, if that is most of them."""
+    nodes = outlook.state.admitted(network.key)
     sick = [node for node in nodes if ails(outlook, node)]
     # Their checks are not in step: when the first has failed often enough, the others have only begun to.
     if all(outlook.sees(node).failures <= network.health["failures"] + LAG for node in sick):
@@ -155,6 +179,4 @@ def common_cause(outlook: Outlook, network: Network) -> str | None:
         sick = [node for node in nodes if node in sick or 2 * outlook.sees(node).deaths > most]
     if len(sick) > 1 and 2 * len(sick) > len(nodes):
         return f"{len(sick)} of {len(nodes)} nodes of {network.key} are ill at once"
-    if (needed := missing(outlook, network)) is not None:
-        return f"no node of {needed} has served for long enough, which it needs"
     return None

@@ -40,9 +40,7 @@ def why_apart(inventory: Inventory, host: str) -> str | None:
     )
 
 
-def not_apart(
-    inventory: Inventory, platforms: Mapping[str, Platform], nodes: Iterable[NodeState]
-) -> Iterator[Pair]:
+def not_apart(inventory: Inventory, platforms: Mapping[str, Platform], nodes: Iterable[NodeState]) -> Iterator[Pair]:
     """Pairs of nodes of `platforms` that may talk and share a host that cannot carry it; one for each two networks."""
     by_host: dict[str, dict[str, list[str]]] = {}
     for node in nodes:

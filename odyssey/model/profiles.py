@@ -36,22 +36,38 @@ class ProfileFacts:
 
 PROFILES: Mapping[str, ProfileFacts] = {
     "openvswitch": ProfileFacts(
-        reflects="yes", needs_tagged=False, ipv6=True, groups=True, one_table=False,
-        first_entries=100_000, where="""\
+        reflects="yes",
+        needs_tagged=False,
+        ipv6=True,
+        groups=True,
+        one_table=False,
+        first_entries=100_000,
+        where="""\
 datapathId:   ovs-vsctl get bridge odyssey datapath_id
 port numbers: ovs-vsctl --columns=name,ofport list interface; ofport_request keeps them over a reboot""",
     ),
     "nexus9000": ProfileFacts(
-        reflects="unknown", needs_tagged=True, ipv6=False, groups=False, one_table=True,
-        first_entries=1024, where="""\
+        reflects="unknown",
+        needs_tagged=True,
+        ipv6=False,
+        groups=False,
+        one_table=True,
+        first_entries=1024,
+        where="""\
 datapathId:   show openflow switch 1 (DPID); `datapath-id 0x1` sets it
 port numbers: show openflow switch 1 ports
 maxEntries:   the size of the region openflow in: show hardware access-list tcam region
 A port of 40 Gbit/s can only be a link; say so beside maxEntries: "ports": {"49": {"matchesInPort": "no"}}""",
     ),
     "alliedtelesis": ProfileFacts(
-        reflects="unknown", needs_tagged=True, ipv6=True, groups=False, one_table=True,
-        native_vlan=True, first_entries=1000, where="""\
+        reflects="unknown",
+        needs_tagged=True,
+        ipv6=True,
+        groups=False,
+        one_table=True,
+        native_vlan=True,
+        first_entries=1000,
+        where="""\
 datapathId:   show openflow status (dpid); `openflow datapath-id 1` sets it
 port numbers: show openflow status, before the name of each port
 maxEntries:   odysseyctl switch probe NAME --capacity 10000 finds out""",

@@ -16,6 +16,7 @@ from odyssey.deciding.joining import joined
 from odyssey.deciding.needs import missing
 from odyssey.deciding.outlook import Left, NodeSeen, Outlook, Tries
 from odyssey.deciding.pools import Need, tend
+from odyssey.deciding.verdicts import outages
 from odyssey.model.alarm import Alarm
 from odyssey.model.faults import cause_of
 from odyssey.model.hosts import DRAINING as EMPTIED
@@ -168,7 +169,7 @@ class Decider:
             if len(set(self._works.values())) >= WORKS:
                 break  # the next look begins the others
             if not decision.subjects & self._works.keys():
-                work = asyncio.create_task(self._pursue(decision), name=decision.subject)
+                work = asyncio.create_task(self._pursue(decision, outlook), name=decision.subject)
                 self._works |= dict.fromkeys(decision.subjects, work)
 
     def _gives_way(self, decision: Decision, outlook: Outlook) -> bool:
@@ -230,6 +231,7 @@ class Decider:
             busy=frozenset(filter(answers.get, answers)) | self._hosts.awaited(), revived=revived, unkept=unkept,
             unwarned=self._unwarned(state, seen, now), lent=lent, stepped=time.time() - self._now(),
             new=frozenset(state.networks.keys() - self._ran), unsettled=self.unsettled(),
+            outages=outages(self._outlook) if self._outlook is not None else {},
         )  # fmt: skip
 
     def _unwarned(self, state: Snapshot, seen: Mapping[str, NodeSeen], now: float) -> dict[str, float]:
@@ -332,7 +334,7 @@ class Decider:
         }
         return since, begun
 
-    async def _pursue(self, decision: Decision) -> None:
+    async def _pursue(self, decision: Decision, outlook: Outlook) -> None:
         wish = _wish(decision, self._view.state())
         try:
             if (unfit := await self._unfit(decision)) is not None:
@@ -350,9 +352,9 @@ class Decider:
             elif answer["state"] == "failed" and _paths(decision, state) != _paths(decision, self._view.state()):
                 self._rest(decision)  # the node was started without what has been opened for it since
             elif answer["state"] == "failed":
-                self._failed(decision, answer["error"], away)
+                self._failed(decision, answer["error"], away, outlook.now)
             else:
-                self._removed(ill, decision.reason)
+                self._removed(ill, decision.reason, outlook.since)
                 self._mended(decision)
         except RpcError as error:
             if error.code == "refused" and isinstance(goal := decision.goal, StartGoal | TaskGoal):
@@ -365,7 +367,7 @@ class Decider:
             else:
                 _log.warning("that failed and is looked at again: %s", error)
                 self._setbacks.refused(decision, error.faults, self._now())
-                self._failed(decision, {"message": str(error)}, None)
+                self._failed(decision, {"message": str(error)}, None, outlook.now)
         except Exception:  # it is wanted again at the next look
             _log.exception("%s failed inside", decision.subject)
             self._rest(decision)
@@ -413,7 +415,7 @@ class Decider:
         network = self._view.state().network(network_key(goal.platform, goal.network))
         return missing(self._outlook, network) if network is not None else None
 
-    def _failed(self, decision: Decision, error: Mapping[str, Any], away: str | None) -> None:
+    def _failed(self, decision: Decision, error: Mapping[str, Any], away: str | None, since: float) -> None:
         """Remember that a node of a revision could not be started, unless something was `away` that it needs.
 
         Only what a host has tried speaks against a revision: not that somebody did not answer, or was started anew.
@@ -428,17 +430,27 @@ class Decider:
             cause = Cause.OUT_OF_ORDER if OUT_OF_ORDER in error["message"] else Cause.OTHER  # a vote has only words
             self._refused[_revision(goal)] = Tries(1, self._now(), str(error["message"]), cause)
         else:
-            self._count(_revision(goal), str(error["message"]))
+            self._blame(_revision(goal), str(error["message"]), since)
 
     def _rest(self, decision: Decision) -> None:
         """Try something again after a while only: what kept it from being done may last, and each try is stored."""
         self._rests |= dict.fromkeys(decision.subjects, asyncio.get_running_loop().time() + self._interval)
 
-    def _removed(self, nodes: Iterable[NodeState], reason: str) -> None:
+    def _removed(self, nodes: Iterable[NodeState], reason: str, since: Mapping[str, float]) -> None:
         """Remember which revision did not serve, and that nobody waits for connections of its nodes."""
         for node in nodes:
             self._condemned.add(node.name)
-            self._count(f"{node.key}/{node.revision}", f"{node.name}: {reason}")
+            self._blame(f"{node.key}/{node.revision}", f"{node.name}: {reason}", since.get(node.name, 0.0))
+
+    def _blame(self, revision: str, reason: str, since: float) -> None:
+        """Count the failure of a node that was there `since` then, if it was a further try, or on trial in a rollout.
+
+        Otherwise one mishap of five nodes, or the usual losses of a large network, would end all repairs.
+        """
+        key, _, number = revision.rpartition("/")
+        rollout = self._view.state().rollout(key)
+        if (rollout.active and int(number) == rollout.wanted) or since >= self._tries.get(revision, Tries()).at:
+            self._count(revision, reason)
 
     def _count(self, revision: str, reason: str) -> None:
         self._tries[revision] = Tries(self._tries.get(revision, Tries()).count + 1, self._now(), reason)

@@ -137,9 +137,7 @@ class StoreDecisionLog(DecisionLog):
             await self._trim()
         return written
 
-    async def _write(
-        self, entry: Entry, expect: int, then: Sequence[Set | NewEvent], *, durable: bool
-    ) -> TxRecord:
+    async def _write(self, entry: Entry, expect: int, then: Sequence[Set | NewEvent], *, durable: bool) -> TxRecord:
         tx = entry.record.id
         if (hops := self._hops.get(tx)) is not None:
             entry = replace(entry, hops=(*entry.hops, *hops[len(entry.hops) :]))

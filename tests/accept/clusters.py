@@ -120,5 +120,3 @@ async def closed(cluster: Cluster) -> list[str]:
         if await asyncio.to_thread(netns.inside, namespace, reach):
             found.append(f"{who} reaches the control channel")
     return found
-
-

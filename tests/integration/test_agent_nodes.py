@@ -414,9 +414,7 @@ async def test_connections_and_images(host: DockerHost, agent: Agent) -> None:
     assert (await agent.participant.status("t1"))["nodes"] == {"shop-app-1": "running"}
 
 
-async def test_the_host_name_is_the_nodes_also_after_a_restart(
-    host: DockerHost, agent: Agent
-) -> None:
+async def test_the_host_name_is_the_nodes_also_after_a_restart(host: DockerHost, agent: Agent) -> None:
     await agent.add("t1", node_spec(command=["sh", "-c", "hostname; exec httpd -f -p 8080"]))
     os.kill(host.pid("shop-app-1"), signal.SIGKILL)
     await until(lambda: host.client.logs("shop-app-1") == b"shop-app-1\n" * 2)

@@ -175,9 +175,7 @@ async def test_a_certificate_that_ends_soon_or_has_ended_is_told(
     assert hosts == {"h1": None, "h2": None, "h3": 0}
     files = shop.authority.issue("operator", "alice", shop.folder / "alice")
     with pytest.raises(RpcError, match="ended on"):
-        await Client().connect(
-            Endpoint.parse(f"tls:127.0.0.1:{shop.port}"), TlsFiles(files.cert, files.key, files.ca)
-        )
+        await Client().connect(Endpoint.parse(f"tls:127.0.0.1:{shop.port}"), TlsFiles(files.cert, files.key, files.ca))
     assert set(await alarms(shop)) == {"host/h3"}, "people renew theirs, or have left"
 
 

@@ -135,9 +135,7 @@ async def test_metrics_are_served_and_begin_anew_with_the_daemon(site: Site) -> 
         samples = [sample for family in families for sample in family.samples]
         assert {one.value for one in samples if one.name == "odyssey_switch_connected"} == {1.0}
         [value] = [
-            one.value
-            for one in samples
-            if one.name == "odyssey_node_sent_packets_total" and one.labels["node"] == node
+            one.value for one in samples if one.name == "odyssey_node_sent_packets_total" and one.labels["node"] == node
         ]
         return value
 

@@ -250,9 +250,7 @@ async def test_unused_images_go_when_the_disk_is_too_full_the_oldest_use_first(
     monkeypatch.setattr(images_module, "YOUNG_SECONDS", 0)
     used = iter([81, 81, 79])
     real = shutil.disk_usage
-    monkeypatch.setattr(
-        shutil, "disk_usage", lambda _: SimpleNamespace(used=(now := next(used)), free=100 - now)
-    )
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(used=(now := next(used)), free=100 - now))
     removed = (await lacks.ask("image_tidy", keep=["a:1"]))["removed"]
     assert [one["references"] for one in removed] == [["b:1"]], "then there is room"
     monkeypatch.setattr(shutil, "disk_usage", real)

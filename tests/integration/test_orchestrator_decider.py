@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Container
 from typing import Any
 from unittest.mock import AsyncMock, Mock, patch
 
@@ -369,3 +370,45 @@ async def test_a_network_that_has_run_comes_back_although_what_it_needs_does_not
     for _ in range(3):
         await world.decide()
     assert list(world.hosts()) == ["shop-web-1"], world.decider.waits
+
+
+async def ill_after(world: World, seconds: float, ill: Container[int]) -> set[int]:
+    """Decide so much later, while the nodes with these ordinals are ill; returns those that are admitted then."""
+    world.decider._zero += seconds
+    told: dict[str, Json] = {host: {} for host in world.participants.hosts}
+    for node in world.view.state().nodes.values():
+        told[node.host][node.name] = {"healthy": node.ordinal not in ill, "failures": 9 * (node.ordinal in ill)}
+    with patch.object(world.decider._hosts, "health", AsyncMock(return_value=told)):
+        await world.decide()
+    return {node.ordinal for node in world.view.state().admitted("shop/app")}
+
+
+@pytest.mark.parametrize("interval", [1, 30])
+async def test_nodes_that_were_ill_together_need_not_recover_at_the_same_moment(world: World, interval: int) -> None:
+    health = {"type": "tcp", "port": 80, "interval": interval, "deadline": 100}
+    await world.apply(platform({"app": network(1, count=4, health=health)}))
+    assert await ill_after(world, 0, {1, 2, 3, 4}) == {1, 2, 3, 4}
+    assert await ill_after(world, interval, {3, 4}) == {1, 2, 3, 4}
+    assert await ill_after(world, 12, {4}) == {1, 2, 3}, "that is its own trouble"
+
+
+async def test_nodes_that_fall_ill_side_by_side_are_one_failure_and_all_are_replaced(world: World) -> None:
+    await world.apply(platform({"app": network(1, scale={"min": 1, "max": 12, "count": 12})}))
+    assert len(await ill_after(world, 0, range(6))) == 7
+    assert [len(await ill_after(world, 1, ())) for _ in range(5)][-1] == 12
+    await ill_after(world, 1, {6})
+    assert world.decider._tries["shop/app/1"].count == 1, "it ran before the others failed"
+    await ill_after(world, 1, {13})
+    assert world.decider._tries["shop/app/1"].count == 2, "it took the place of one"
+
+
+async def test_starts_that_fail_side_by_side_are_one_try(world: World) -> None:
+    await world.apply(platform({"app": network(1, scale={"min": 1, "max": 15, "count": 15})}))
+    world.participants.hosts.remove("h3")
+    await world.call("loseHost", "lose", {"Host": {"name": "h3"}})
+    world.runner.fate, world.runner.refuses = lambda title: "aborted" if title.startswith("start") else "done", True
+    counts = []
+    for _ in range(6):
+        await ill_after(world, 60, ())
+        counts.append((await world.decider.look()).tried("shop/app", 1).count)
+    assert counts == [1, 2, 3, 4, 5, 5]

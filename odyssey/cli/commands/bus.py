@@ -47,11 +47,13 @@ def status(app: App) -> None:
     """Show connections, queues and transactions as numbers."""
     answer = app.answer("bus.status")
     counts: Mapping[str, Any] = answer.get("transactions") or {}
-    app.out.fields({
-        "Epoch": answer.get("epoch"),
-        **{label: answer.get(key) for label, key in _NUMBERS},
-        "Transactions": ", ".join(f"{count} {name}" for name, count in counts.items()),
-    })
+    app.out.fields(
+        {
+            "Epoch": answer.get("epoch"),
+            **{label: answer.get(key) for label, key in _NUMBERS},
+            "Transactions": ", ".join(f"{count} {name}" for name, count in counts.items()),
+        }
+    )
 
 
 @bus.command()

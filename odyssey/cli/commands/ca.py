@@ -92,9 +92,7 @@ def check(app: App, directory: Path) -> None:
 @click.option("--host", "hosts", multiple=True, help="DNS name or address to put in too, for other software.")
 @click.option("--rsa", "use_rsa", is_flag=True, help="Make an RSA key, for a switch that takes no other.")
 @_directory
-def issue(
-    app: App, role: str, name: str, out: Path, hosts: tuple[str, ...], use_rsa: bool, directory: Path
-) -> None:
+def issue(app: App, role: str, name: str, out: Path, hosts: tuple[str, ...], use_rsa: bool, directory: Path) -> None:
     """Make a key and a certificate for ROLE NAME: cert.pem, key.pem (0600) and ca.pem in --out."""
     authority = _load(directory)
     try:

@@ -39,11 +39,13 @@ def explain(app: App, name: str) -> None:
         _network(app, app.answer("network.explain", {"platform": platform, "network": network}))
         return
     answer = app.answer("node.explain", {"node": name})
-    app.out.fields({
-        "Node": f"{name} ({answer['phase']} on {answer['host']})",
-        "Verdict": f"it {_WORDS[answer['verdict']]}: {answer['reason']}",
-        "Its network": answer["waits"] or "waits for nothing",
-    })
+    app.out.fields(
+        {
+            "Node": f"{name} ({answer['phase']} on {answer['host']})",
+            "Verdict": f"it {_WORDS[answer['verdict']]}: {answer['reason']}",
+            "Its network": answer["waits"] or "waits for nothing",
+        }
+    )
 
 
 def _network(app: App, answer: Mapping[str, Any]) -> None:

@@ -59,13 +59,15 @@ def status(app: App, network_name: str | None) -> None:
         return
     answer = _ask(app, network_name)
     app.out.answer(answer)
-    app.out.fields({
-        "Network": answer["network"],
-        "State": _state(answer) + (f": {_first(answer)}" if answer["reason"] else ""),
-        "Revision": f"{answer['wanted']}, of {answer['have']} of {plural(answer['nodes'], 'node')}",
-        "Serve": f"{_serve(answer)} nodes",
-        "Waits for": answer["waits"] or "nothing",
-    })
+    app.out.fields(
+        {
+            "Network": answer["network"],
+            "State": _state(answer) + (f": {_first(answer)}" if answer["reason"] else ""),
+            "Revision": f"{answer['wanted']}, of {answer['have']} of {plural(answer['nodes'], 'node')}",
+            "Serve": f"{_serve(answer)} nodes",
+            "Waits for": answer["waits"] or "nothing",
+        }
+    )
 
 
 def _state(one: Mapping[str, Any]) -> str:
@@ -131,8 +133,6 @@ def restart(app: App, /, network_name: str, **options: Any) -> None:
     _call(app, "restartNetwork", network_name, options)
 
 
-def _call(
-    app: App, service: str, network_name: str, options: Mapping[str, Any], more: Mapping[str, Any] = {}
-) -> None:
+def _call(app: App, service: str, network_name: str, options: Mapping[str, Any], more: Mapping[str, Any] = {}) -> None:
     platform, network = find_network(app, network_name)
     carry_out(app, service, {"platform": platform, "Network": {"name": network, **more}}, CallOptions(**options))

@@ -38,9 +38,7 @@ def status(app: App) -> None:
     facts = {key: told[key]["name"] for key in ("current", "next") if told[key]}
     lists = {"waits for": told["waitsFor"], "without": told["without"], "former": told["former"]}
     app.out.fields({"phase": told["phase"], **facts, **{key: ", ".join(one) for key, one in lists.items() if one}})
-    rows = [
-        {**one, "left": _left(one["ends"]), "remark": one["lacks"] or one["fault"]} for one in told["members"]
-    ]
+    rows = [{**one, "left": _left(one["ends"]), "remark": one["lacks"] or one["fault"]} for one in told["members"]]
     app.out.table(_MEMBERS, rows, "nobody is known", "Certificates")
 
 

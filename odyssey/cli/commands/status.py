@@ -94,16 +94,18 @@ def _show_orchestrators(app: App, answer: Mapping[str, Any]) -> None:
 def _show_rest(app: App, answer: Mapping[str, Any]) -> None:
     app.out.heading("Cluster")
     counts: Mapping[str, Any] = answer.get("transactions") or {}
-    app.out.fields({
-        "Name": answer.get("cluster"),
-        "Epoch": answer.get("epoch"),
-        "Incarnation": answer.get("incarnation"),
-        "Index": answer.get("index"),
-        **_store(answer),
-        "Leader": _leader(answer),
-        "Transactions": ", ".join(f"{counts[key]} {label}" for label, key in _COUNTS if key in counts),
-        **({"Audit": _audit(answer["audit"])} if "audit" in answer else {}),
-    })
+    app.out.fields(
+        {
+            "Name": answer.get("cluster"),
+            "Epoch": answer.get("epoch"),
+            "Incarnation": answer.get("incarnation"),
+            "Index": answer.get("index"),
+            **_store(answer),
+            "Leader": _leader(answer),
+            "Transactions": ", ".join(f"{counts[key]} {label}" for label, key in _COUNTS if key in counts),
+            **({"Audit": _audit(answer["audit"])} if "audit" in answer else {}),
+        }
+    )
     if _store(answer):
         _show_orchestrators(app, answer)
     if rows := answer.get("controllers"):

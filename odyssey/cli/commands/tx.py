@@ -103,11 +103,13 @@ def show_call(app: App, call_id: str) -> None:
     answer = app.ask("call.show", {"id": call_id})
     app.out.answer(answer, exit_code(answer))
     error: Mapping[str, Any] = answer.get("error") or {}
-    app.out.fields({
-        "Call": answer.get("id"),
-        **{key.capitalize(): answer.get(key) for key in ("service", "state", "index")},
-        **({"Error": error.get("message")} if error else {}),
-    })
+    app.out.fields(
+        {
+            "Call": answer.get("id"),
+            **{key.capitalize(): answer.get(key) for key in ("service", "state", "index")},
+            **({"Error": error.get("message")} if error else {}),
+        }
+    )
     for fault in fault_lines(error.get("faults") or ()):
         app.out.line(f"  {fault.text()}")
     app.out.table(TX_COLUMNS, [_row(item) for item in answer["transactions"]], "none", "Transactions")

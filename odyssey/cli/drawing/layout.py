@@ -313,9 +313,7 @@ class _Placer:
         made = self._layout
         by_switch = {name: spines if name in self._spines else leaves for name in made.switches}
         made.switches = {name: box.moved(by_switch[name]) for name, box in made.switches.items()}
-        made.ports = {
-            key: replace(place, box=place.box.moved(by_switch[key[0]])) for key, place in made.ports.items()
-        }
+        made.ports = {key: replace(place, box=place.box.moved(by_switch[key[0]])) for key, place in made.ports.items()}
         made.hosts = {name: box.moved(hosts) for name, box in made.hosts.items()}
         borders = hosts if self._spines else leaves
         made.borders = {name: box.moved(borders) for name, box in made.borders.items()}

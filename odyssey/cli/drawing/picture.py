@@ -97,9 +97,7 @@ class _Picture:
         self._svg.rect(Box(0, 0, self._layout.width, height), "page")
         self._title()
         self._svg.shapes += head
-        colours = "".join(
-            f".n{place}{{fill:{colour};stroke:{colour}}}" for place, colour in enumerate(COLOURS)
-        )
+        colours = "".join(f".n{place}{{fill:{colour};stroke:{colour}}}" for place, colour in enumerate(COLOURS))
         return self._svg.document(self._layout.width, height, "Odyssey fabric", CSS + colours)
 
     def _title(self) -> None:

@@ -252,7 +252,7 @@ class Dying(InstallScenario):
     def walk(self, walker: Walker) -> None:
         walker.install()
         machines = walker.machines
-        newer = "sed 's/\"hello\"/\"newer\"/; s/172.16.10/172.16.11/' /usr/share/odyssey/hello.json"
+        newer = 'sed \'s/"hello"/"newer"/; s/172.16.10/172.16.11/\' /usr/share/odyssey/hello.json'
         machines.must("h1", f"{newer} | odysseyctl platform apply -")
         machines.replace("h1")
         walker.install((1, 2), only=("h1",))

@@ -15,16 +15,14 @@ KEPT = (
     "4,000 agents 188 us instead of 284 for each in the orchestrator, 423 instead of 691 in the agents' "
     "processes.",
     "The coordinator keeps who has not answered; to search for it at each vote was quadratic.",
-    "TLS buffers of 16 KiB instead of 256: 136 KiB instead of 617 for a connection with both ends in one "
-    "process.",
+    "TLS buffers of 16 KiB instead of 256: 136 KiB instead of 617 for a connection with both ends in one process.",
     "64 TLS handshakes at a time, the rest wait in order: 1,000 agents were back 3.6 s after a restart instead "
     "of 10.1, and the event loop was late by 0.16 s at most instead of 2.9.",
     "No session tickets, for no peer resumes a session: 900 us of the server's processor for a handshake instead of "
     "1260, 4.7 KiB less for a connection with both ends in one process.",
     "The write-ahead log is moved into its file after an answer, no longer before one, and PRAGMA synchronous is "
     "set only when it changes: an idle transaction took 8.2 ms instead of 8.8 (p99 12.2 instead of 12.8).",
-    "A participant reads its certificate again only when the file changed: 970 us less for each attempt to "
-    "connect.",
+    "A participant reads its certificate again only when the file changed: 970 us less for each attempt to connect.",
 )
 DROPPED = (
     "uvloop 0.23: 1382 us for a transaction instead of 1116, 241 us for each agent of a fan-out to 1,000 "
@@ -38,6 +36,4 @@ DROPPED = (
     "orjson and msgspec: neither refuses a duplicate key, and orjson writes NaN as null; reading JSON is 3 % "
     "of the time.",
 )
-OPEN = (
-    "Several processes for the connections of one orchestrator.",
-)
+OPEN = ("Several processes for the connections of one orchestrator.",)

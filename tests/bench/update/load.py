@@ -36,6 +36,4 @@ def result(name: str, seconds: float, summaries: Iterable[Mapping[str, Any]], er
     """Add up what the programs of `lab/demo/traffic.py` counted."""
     told, texts = list(summaries), list(errors)
     reset = sum("reset" in text.lower() or "RemoteDisconnected" in text for text in texts)
-    return Result(
-        name, round(seconds, 1), sum(one["sent"] for one in told), sum(one["failed"] for one in told), reset
-    )
+    return Result(name, round(seconds, 1), sum(one["sent"] for one in told), sum(one["failed"] for one in told), reset)

@@ -337,10 +337,14 @@ async def test_calls(stage: Stage) -> None:
         await call("exec", {}, ignore)
 
 
-@pytest.mark.parametrize("method", [
-    name for name in schemas.document("agent-methods")["properties"]
-    if name not in (*METHODS, "machines") and not name.startswith(("image_", "volume_"))
-])  # those need an engine: tests/integration/test_exchange.py and test_copies.py
+@pytest.mark.parametrize(
+    "method",
+    [
+        name
+        for name in schemas.document("agent-methods")["properties"]
+        if name not in (*METHODS, "machines") and not name.startswith(("image_", "volume_"))
+    ],
+)  # those need an engine: tests/integration/test_exchange.py and test_copies.py
 async def test_every_method_is_answered(stage: Stage, method: str) -> None:
     async def ignore(data: Mapping[str, Any]) -> None: ...
 

@@ -43,9 +43,7 @@ def test_missing_interfaces_are_made_without_an_address_of_the_host() -> None:
 
 def test_our_own_is_set_up_anew_and_nothing_is_done_on_a_nic_that_is_down() -> None:
     down = {**WITH, "eth0.120": replace(OURS, up=False)}
-    assert vlan.make_commands(NODE, down, ALIAS) == [
-        "link set dev eth0.120 addrgenmode none arp off mtu 1500 up"
-    ]
+    assert vlan.make_commands(NODE, down, ALIAS) == ["link set dev eth0.120 addrgenmode none arp off mtu 1500 up"]
     assert vlan.make_commands(NODE, {**down, "eth0": replace(NICS["eth0"], up=False)}, ALIAS) == []
     assert vlan.make_commands(NODE, {**WITH, "eth0.120": replace(OURS, mtu=1400)}, ALIAS) != []
 

@@ -60,8 +60,7 @@ def inventories(draw: st.DrawFn, switches: int) -> dict[str, Any]:
         homes = draw(homes_among(switches))
         host["attachments"] = [{"nic": f"eth{nic}", "switch": home, "port": number} for nic, home in enumerate(homes)]
     inventory["fabric"]["borders"]["edge"]["ports"] = [
-        {"switch": name, "port": 201}
-        for name in draw(homes_among(switches))
+        {"switch": name, "port": 201} for name in draw(homes_among(switches))
     ]
     return inventory
 

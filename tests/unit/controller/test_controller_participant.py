@@ -22,6 +22,7 @@ from tests.unit.controller.participant_rig import ADMITTED, NEW, Rig, nodes
 
 pytest_plugins = ["tests.unit.controller.participant_rig"]
 
+
 async def test_a_switch_that_is_right_is_sent_nothing(rig: Rig) -> None:
     await rig.carry_out(samples.shop())
     writes = {name: len(switch.writes) for name, switch in rig.switches.items()}

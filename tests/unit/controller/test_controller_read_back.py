@@ -19,9 +19,7 @@ ADMIT = {"binding/shop-app-3": ADMITTED}
 #: The address of shop-app-2 goes to another node: the first round takes away what lets in to it.
 MOVED = {
     "binding/shop-app-2": None,
-    "binding/shop-app-7": dict(
-        samples.binding("shop-app-7", "shop/app", "172.16.20.3", "h3"), mac="02:00:ac:10:77:77"
-    ),
+    "binding/shop-app-7": dict(samples.binding("shop-app-7", "shop/app", "172.16.20.3", "h3"), mac="02:00:ac:10:77:77"),
 }
 
 

@@ -159,9 +159,7 @@ OUTSIDE = outside()
         (APP, RESOLVER, samples.syn(40000, 53), True),
     ],
 )
-def test_the_oracle_by_hand_for_what_lies_outside(
-    node: str, there: str, fields: dict[str, int], arrives: bool
-) -> None:
+def test_the_oracle_by_hand_for_what_lies_outside(node: str, there: str, fields: dict[str, int], arrives: bool) -> None:
     oracle = Oracle(OUTSIDE, dict.fromkeys(("sw1", "sw2"), PROFILES["openvswitch"].capabilities))
     packet = samples.packet(OUTSIDE, node, "edge", **fields) | {"ipv4_dst": int(IPv4Address(there))}
     verdict = oracle.judge(packet, samples.entrances(OUTSIDE, node)[0])
@@ -181,9 +179,7 @@ def test_the_oracle_by_hand_for_what_lies_outside(
         ("172.16.30.2", APP, samples.ack(25, 40000), False),
     ],
 )
-def test_the_oracle_by_hand_for_what_comes_back(
-    source: str, node: str, fields: dict[str, int], arrives: bool
-) -> None:
+def test_the_oracle_by_hand_for_what_comes_back(source: str, node: str, fields: dict[str, int], arrives: bool) -> None:
     oracle = Oracle(OUTSIDE, dict.fromkeys(("sw1", "sw2"), PROFILES["openvswitch"].capabilities))
     packet = samples.packet(OUTSIDE, "edge", node, **fields) | {"ipv4_src": int(IPv4Address(source))}
     verdict = oracle.judge(packet, samples.entrances(OUTSIDE, "edge")[0])

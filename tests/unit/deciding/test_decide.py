@@ -211,6 +211,14 @@ def test_nobody_is_replaced_for_what_is_none_of_its_faults(cluster: Cluster) -> 
     assert decide(cluster.look()).goals == (), "most are ill at once"
 
 
+@pytest.mark.parametrize(("back", "stays"), [(20, True), (45, False)])
+def test_a_node_that_is_seldom_checked_stays_until_a_check_can_have_found_its_database(back: int, stays: bool) -> None:
+    cluster = Cluster(running(shop(health={"type": "tcp", "port": 8080, "interval": 30, "deadline": 100})))
+    cluster.seen["shop-db-1"] = NodeSeen(healthy=True, seconds=back)
+    cluster.seen["shop-app-1"] = NodeSeen(healthy=False, failures=9, reason="no answer")
+    assert any(one.ill for one in decide(cluster.look()).goals) is not stays
+
+
 def test_the_first_to_fall_ill_stays_while_the_others_begin_to_fail_too(cluster: Cluster) -> None:
     cluster.seen["shop-app-1"] = NodeSeen(healthy=False, failures=3, reason="no answer")
     cluster.seen["shop-app-2"] = NodeSeen(healthy=False, failures=2, reason="no answer")

@@ -251,9 +251,7 @@ control.run(Hanging(), ["sh", "-c", "read line; exit 3"], {port}, pathlib.Path({
 
 def test_a_drain_that_hangs_does_not_keep_the_container_when_its_program_ends(tmp_path: Path) -> None:
     port = free_port()
-    text = HANGING.format(
-        folder=str(Path(control.__file__).parent), port=port, memory=str(tmp_path / "peers.json")
-    )
+    text = HANGING.format(folder=str(Path(control.__file__).parent), port=port, memory=str(tmp_path / "peers.json"))
     with subprocess.Popen([sys.executable, "-c", text], stdin=subprocess.PIPE) as process:
         assert process.stdin is not None
         with connected(port) as connection:
@@ -261,4 +259,3 @@ def test_a_drain_that_hangs_does_not_keep_the_container_when_its_program_ends(tm
             assert connection.recv(100)
         process.stdin.close()
         assert process.wait(PATIENCE) == 3
-

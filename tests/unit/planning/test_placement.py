@@ -211,9 +211,7 @@ def test_an_image_that_only_an_absent_host_has_is_refused() -> None:
 def without_secret(*hosts: str) -> Snapshot:
     """A snapshot in which these hosts lack the secret `token`."""
     state = snapshot()
-    lacking = {
-        host: replace(state.holdings[host], secrets={"shop/token": "secret token is missing"}) for host in hosts
-    }
+    lacking = {host: replace(state.holdings[host], secrets={"shop/token": "secret token is missing"}) for host in hosts}
     return replace(state, holdings={**state.holdings, **lacking})
 
 
@@ -251,9 +249,7 @@ def test_a_plan_tells_why_all_nodes_of_a_network_go_to_one_host() -> None:
     )
     mixed = having("demo:1", snapshot(absent=["h3"]), h1=image)
     (told,) = notes(one(count=2, standby=1), mixed)
-    assert told == (
-        "all 3 nodes of shop/app are on h1; left out: h2 (does not have image demo:1), h3 (not connected)"
-    )
+    assert told == ("all 3 nodes of shop/app are on h1; left out: h2 (does not have image demo:1), h3 (not connected)")
     (told,) = notes(one(count=2, placement={"labels": {"zone": "z2"}}), snapshot())
     assert "left out: h1, h3 (labels do not match)" in told
     registry = one(count=2, image="registry.example.org/demo:1")

@@ -272,4 +272,3 @@ async def test_an_answer_that_comes_in_the_moment_of_the_timeout_counts(answer: 
     else:
         with pytest.raises(RpcError, match="no"):
             await calling
-
