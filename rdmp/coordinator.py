@@ -34,6 +34,7 @@ from rdmp.coordinator_table import (
 from rdmp.limits import Limits
 from rdmp.messages import Abort, Aborted, Commit, Done, Error, Inquire, Message, Prepare, Vote
 from rdmp.records import ABORT_STAGE, Decision, TxProgress, TxRecord
+from rdmp.roles import reserved_role
 from rdmp.texts import clipped, named
 
 # Errors with which a participant answers a commit or an abort that it can never carry out. Repeating would not help;
@@ -57,6 +58,7 @@ class Coordinator:
         self._missing: dict[str, None] = {}
         self._yes: set[str] = set()
         self._touched: set[str] = set()  # to whom a prepare may have gone
+        self._last: list[str] = []  # who is not told of the abort yet
         self._stage: str | None = None
         self._done: dict[str, set[str]] = {stage: set(names) for stage, names in record.done.items()}
         self._degraded: dict[str, str] = dict(record.degraded)
@@ -180,6 +182,7 @@ class Coordinator:
                 self._answer()
             case "repeat" if self.phase not in (Phase.FINISHING, Phase.FINISHED):
                 self._request_all()
+                self._abort_last()
             case _:
                 pass
         return self._take()
@@ -249,6 +252,8 @@ class Coordinator:
         done = self._done.setdefault(ABORT_STAGE, set())
         done.update(untouched)
         self._await(peer for peer in self.record.participants if peer not in done)
+        self._last = [peer for peer in self._missing if peer in self._yes and reserved_role(peer) == "controller"]
+        self._end = self._now + self._limits.abort_wait
         self._request_all()
         self._abort_progress()
 
@@ -290,7 +295,17 @@ class Coordinator:
             self._tell("aborted", participant=peer)
             self._abort_progress()
 
+    def _abort_last(self) -> None:
+        """Entries go after their nodes: a database that misses the end of a connection keeps its locks."""
+        hosts = (peer for peer in self._missing if peer in self._connected and reserved_role(peer) is None)
+        if self._last and (self._now >= self._end or not any(hosts)):
+            last, self._last = self._last, []
+            for peer in last:
+                if peer in self._missing:
+                    self._request(peer)
+
     def _abort_progress(self) -> None:
+        self._abort_last()
         if not self._missing:
             self._carried_out()
         elif not any(peer in self._connected for peer in self._missing):
@@ -345,7 +360,7 @@ class Coordinator:
         self._out.append(SetTimer("repeat", self._limits.repeat_interval))
 
     def _request(self, peer: str) -> None:
-        if peer not in self._connected:
+        if peer not in self._connected or peer in self._last:
             return
         record = self.record
         message: Message

@@ -43,6 +43,7 @@ class Limits:
     open_transactions: int = 1024
     peer_wait: float = 2.0
     stage_wait: float = 30.0
+    abort_wait: float = 10.0
     repeat_interval: float = 2.0
     write_retry_min: float = 0.05
     write_retry_max: float = 2.0

@@ -271,8 +271,13 @@ class NodeContainers:
             return False
         if spec.is_task and workload is not None and workload.tx == tx and not spec.idle:
             await self._keep_log(node, workload)
-        await self._unplug(node, next((one for one in mine if one is sandbox), None))
-        await together(*(self._remove(one) for one in mine))
+        try:  # the program first: a database that misses the end of a connection keeps its locks
+            if workload is not None and workload in mine:
+                await self._remove(workload)
+        finally:
+            if sandbox is not None and sandbox in mine:
+                await self._unplug(node, sandbox)
+                await self._remove(sandbox)
         if claimed or mine:  # or else the node was removed in order, and its volumes outlive it
             await self._volumes.discard(node, tx, kept)
         # Without a claim the folder was left by a crash before the claim was written, or after it was removed.

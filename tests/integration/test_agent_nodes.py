@@ -19,6 +19,8 @@ from agents.docker.engine import DockerError
 from agents.docker.sandboxes import Sandboxes
 from agents.driver import HostUnreachable
 from agents.files import NodeFiles
+from agents.namespace import Namespace
+from agents.plugs import Plugs
 from agents.spec import Health, NodeSpec
 from rdmp.participant import Refused
 from rdmp.rpc import RpcError
@@ -187,6 +189,22 @@ async def test_an_abort_in_the_middle_leaves_nothing(host: DockerHost, agent: Ag
         await agent.participant.abort(tx)
         assert host.names() == [], f"after {pause} s"
         assert list((agent.folder / "state/nodes").iterdir()) == []
+
+
+async def test_an_aborted_program_ends_while_its_nics_can_close_its_connections(
+    host: DockerHost, agent: Agent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tx = agent.transaction("t1", operation([node_spec(1)]))
+    await agent.participant.prepare(tx)
+    detach, left = Plugs.detach, []
+
+    async def watched(self: Plugs, node: str, namespace: Namespace) -> None:
+        left.append(host.names())
+        await detach(self, node, namespace)
+
+    monkeypatch.setattr(Plugs, "detach", watched)
+    await agent.participant.abort(tx)
+    assert left == [["shop-app-1.sandbox"]]
 
 
 async def test_what_comes_late_of_an_aborted_transaction_is_removed(host: DockerHost, agent: Agent) -> None:

@@ -302,3 +302,22 @@ def test_an_inquiry_about_the_namesake_that_a_restored_store_does_not_know() -> 
     assert answer_inquiry(namesake, Inquire("t.1", 7, 2), "a", 103, 5) == [
         Abort("t.1", 7, 103, 5, "unknown to the decision log")
     ]
+
+
+@pytest.mark.parametrize("host", ["answers", "goes", "hangs", "is given up"])
+def test_entries_of_an_aborted_start_stay_until_its_nodes_have_closed_their_connections(host: str) -> None:
+    record = replace(NEW, participants=dict.fromkeys(("controller", "h1", "names"), OPERATIONS["a"]))
+    coordinator = machine(record, record.participants)
+    coordinator.begin(100.0)
+    coordinator.written(record, 100.0)
+    coordinator.received("controller", Vote("t.1", "yes"), 101.0)
+    coordinator.veto("by order", 101.0)
+    early = coordinator.written(replace(record, state="aborted"), 102.0) + coordinator.timer("repeat", 104.0)
+    assert {peer for peer, _ in sent(early + coordinator.connected("controller", 104.0))} == {"h1", "names"}
+    then = {
+        "answers": lambda: coordinator.received("h1", Aborted("t.1"), 105.0),
+        "goes": lambda: coordinator.disconnected("h1", 105.0),
+        "hangs": lambda: coordinator.timer("repeat", 102.0 + LIMITS.abort_wait),
+        "is given up": lambda: coordinator.give_up(["h1"], "lost", 105.0),
+    }[host]()
+    assert [type(message) for peer, message in sent(then) if peer == "controller"] == [Abort]
