@@ -237,22 +237,26 @@ class Images:
     async def _replicate(self) -> None:
         """Copy to a second host each image of a node that only one has: the repair after its loss needs that very id.
 
-        A loaded image is in no registry, and a tag may have moved there.
+        A loaded image is in no registry, and a tag may have moved there. A digest has no id here: the second
+        host pulls it, for the registry may be away when it is needed.
         """
         nodes, single = self._view.state().nodes, []
-        running = frozenset(node.image_id for node in nodes.values() if node.image_id)
+        runs = {name: one.image_id or one.image for name, one in nodes.items() if one.image_id or has_digest(one.image)}
+        running = frozenset(runs.values())
         held = await self._questions.holdings(Needs(images=running))
         metal = {name: host.metal for name, host in self._hosts().items() if name in held and host.nodes}
         if len(set(metal.values())) == 1:  # else machines of one hypervisor count as one: they are lost together
             metal = {name: name for name in metal}
         for image in sorted(running) if len(metal) > 1 else ():
             holders = [host for host in metal if image in held[host].images]
-            if len({metal[host] for host in holders}) == 1 and any(held[host].exchange for host in holders):
+            offered = has_digest(image) or any(held[host].exchange for host in holders)
+            if len({metal[host] for host in holders}) == 1 and offered:
                 with contextlib.suppress(RpcError):  # no engine answers, which has an alarm of its own
                     if why := await self._copy(image, {host for host in metal if metal[host] != metal[holders[0]]}):
-                        of = sorted(name for name, node in nodes.items() if node.image_id == image)
+                        of = sorted(name for name, its in runs.items() if its == image)
                         text = f"the image of {named(of)} would be lost with {metal[holders[0]]}: {why}"
-                        remedy = "odysseyctl doctor tells of disks and of port 7422; it is tried again every minute"
+                        way = "; look at the registry" if has_digest(image) else " and of port 7422"
+                        remedy = f"odysseyctl doctor tells of disks{way}; it is tried again every minute"
                         single.append(Alarm(Severity.MINOR, f"image/{image}", text, remedy))
         self._single = single
 
@@ -260,7 +264,8 @@ class Images:
         """Get an image to one of these hosts; returns why it could not be done, else nothing. Raises RpcError."""
         why = ""
         for host in [one for one in await self._by_room() if one in hosts][:TAKERS]:
-            if not (failed := await self.bring([Fetch(host, image, None)])):
+            fetch = Fetch(host, None, image) if has_digest(image) else Fetch(host, image, None)
+            if not (failed := await self.bring([fetch])):
                 return ""
             _log.warning("%s could not get a second copy of image %s: %s", host, image, failed[host])
             why = why or f"{host} could not get a second copy: {shortened(failed[host])}"

@@ -44,3 +44,16 @@ async def test_the_copy_goes_where_it_is_not_lost_with_the_first(holders: str, b
     held.update(dict.fromkeys(held, Holdings({image: image})))
     await images._replicate()
     assert not images.alarms()
+
+
+async def test_a_second_host_pulls_a_digest_while_its_registry_is_there() -> None:
+    image = "registry.example.org/app@sha256:" + "1" * 64
+    state = running(platform({"app": network(1, count=1)})).state
+    state = replace(state, nodes={name: replace(one, image=image, image_id=None) for name, one in state.nodes.items()})
+    held = {"h1": Holdings({image: "sha256:" + "2" * 64}), "h2": Holdings({})}
+    questions = Mock(holdings=AsyncMock(return_value=held), ask=AsyncMock(return_value={"image": "any"}))
+    images = Images(Mock(), Mock(state=lambda: state), questions)
+    with patch.multiple(images, _by_room=AsyncMock(return_value=list(held))):
+        await images._replicate()
+    asked = [call.args[:3] for call in questions.ask.call_args_list]
+    assert asked == [("h2", "image_fetch", {"reference": image, "sources": []})]
