@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Nodes that keep dialling what no document opens to them, or that do not listen where they are exposed.
+"""Nodes that keep dialling what is closed to them or has gone, or that do not listen where they are exposed.
 
 Agents tell for whom a node waits. That is judged by the documents alone, so it is the same for every kind of switch,
-and whoever waits for a node that drains, has gone or is dead raises nothing here.
+and whoever waits for a node that drains or is dead raises nothing here.
 """
 
 from __future__ import annotations
@@ -52,6 +52,38 @@ def closed_ports(sight: Sight, state: Snapshot, platform: str | None = None) -> 
         network = state.network(key)
         if network is not None and f"platform/{network.platform}" not in sight.held:
             yield from _of_network(sight, state, network, nodes)
+            yield from itertools.islice(_outdated(sight, state, network, nodes), 1)
+
+
+def _outdated(sight: Sight, state: Snapshot, network: Network, nodes: list[Json]) -> Iterator[Alarm]:
+    """Programs that looked a name up once, as nginx does, and that nothing tells of new nodes."""
+    if network.on_change is not None or network.control is not None:
+        return
+    dialled = [(node["node"], one) for node in nodes for one in sight.seen(node)["unanswered"]][:JUDGED]
+    for key, ports in network.depends_on.items():
+        other, theirs = state.network(key), sight.nodes_of(key)
+        if other is None or state.rollout(key).moving or all(one["phase"] != ADMITTED for one in theirs):
+            continue
+        # Those of a lost host count: everybody has waited for them, and that is remembered for a while.
+        taken = {one.get(family) for one in (*theirs, *sight.left_behind) for family in ("address", "address6")}
+        taken |= {str(other.service.address), str(other.service.address6)} if other.service else set()
+        stale = {
+            name: one["address"] for name, one in dialled
+            if L4Port("tcp", one["port"]) in ports and one["address"] not in taken and _lies_in(other, one["address"])
+        }  # fmt: skip
+        if stale:
+            text = f"{named(sorted(stale))} keep{'s' if len(stale) == 1 else ''} dialling {min(stale.values())}, "
+            text += f"where {key} has no node any more"
+            first = "" if other.service else f'give {key} "service": {{}} and apply, then '
+            remedy = f"if the program looks names up only once: {first}odysseyctl rollout restart {network.key}"
+            yield Alarm(Severity.MINOR, f"network/{network.key}", text, remedy)
+
+
+def _lies_in(network: Network, text: str) -> bool:
+    try:
+        return any(ip_address(text) in subnet for subnet in (network.subnet, network.subnet6 or ()))
+    except ValueError:  # an agent may say anything
+        return False
 
 
 def _unheard(sight: Sight, network: Network) -> Iterator[Alarm]:

@@ -46,7 +46,7 @@ def test_a_closed_port_is_told(state: Snapshot, address: str, port: int, severit
 
 
 def test_what_is_open_or_nobodys_is_not(state: Snapshot) -> None:
-    targets = ("10.1.0.99", 7000), ("10.2.0.99", 5432), ("198.51.100.1", 25), ("10.9.0.2", 1), ("fd00::1", 1), ("..", 1)
+    targets = ("10.1.0.99", 7000), ("10.2.0.2", 5432), ("198.51.100.1", 25), ("10.9.0.2", 1), ("fd00::1", 1), ("..", 1)
     assert not list(closed_ports(dialling(state, *targets), state))
 
 
@@ -101,3 +101,18 @@ def test_a_node_that_may_redirect_ports_need_not_listen_on_them() -> None:
     lb = documents["platform/shop"]["networks"]["lb"] | {"capabilities": ["NET_ADMIN"]}
     state = snapshot({**documents, "platform/shop": platform({"lb": lb})})
     assert not list(closed_ports(deaf(state), state))
+
+
+@pytest.mark.parametrize(
+    ("app", "db", "address", "told"),
+    [
+        ({}, {}, "10.2.0.99", True),
+        ({}, {"service": {"address": "10.2.0.1"}}, "10.2.0.1", False),
+        ({}, {"scale": {"min": 0, "max": 1, "count": 0}}, "10.2.0.99", False),
+        ({"onChange": {"command": ["reload"]}}, {}, "10.2.0.99", False),
+    ],
+)
+def test_a_program_that_keeps_the_address_of_a_former_node(app: Json, db: Json, address: str, told: bool) -> None:
+    state = running(platform({"app": network(1, dependsOn={"db": opening(5432)}) | app, "db": network(2) | db})).state
+    found = list(closed_ports(dialling(state, (address, 5432)), state))
+    assert [f"dialling {address}, where shop/db has no node any more" in one.text for one in found] == [True] * told
