@@ -15,6 +15,7 @@ from odyssey.model.roster import Roster
 from odyssey.model.sight import Json, Silence, Told
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.planning.netconf import device_faults
+from odyssey.planning.placement import gathered
 from odyssey.state.store import Store, StoreError
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
@@ -49,7 +50,8 @@ class Checkup:
         addresses = sorted({f"tls:{one['address']}" for one in self._orchestrators()["orchestrators"]})
         reached, risks, inventory = await self._reach(hosts), await self._risks(), self._view.state().inventory
         outdated = [] if inventory is None else [one.message for one in device_faults(inventory.holding(()))]
-        examined = Examined(__version__, hosts, reached, connections, addresses, risks, outdated)
+        crowded = gathered(self._view.state(), hosts)
+        examined = Examined(__version__, hosts, reached, connections, addresses, risks, outdated, crowded)
         return {"findings": [one.to_json() for one in findings_of(sight, self._alarms.of(sight), examined)]}
 
     async def _risks(self) -> Sequence[str]:

@@ -44,6 +44,8 @@ class Examined:
     """How the database of the store can lose commits."""
     outdated: Sequence[str] = ()
     """What this release would refuse in the inventory that an earlier one stored."""
+    gathered: Mapping[str, str] = field(default_factory=dict)
+    """By network, the host that needlessly has all of its nodes."""
 
 
 def findings_of(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> list[Finding]:
@@ -90,6 +92,9 @@ def _of_cluster(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> It
         yield Finding("warning", "refused", text, "if that is a switch, mend this (docs/hardware.md)")
     if count := sum(alarm.subject.startswith(_OF_PLATFORMS) for alarm in alarms):
         yield Finding("warning", "platforms", f"platforms have {plural(count, 'alarm')}", "odysseyctl status")
+    for key, host in examined.gathered.items():
+        text = f"all nodes of {key} run on {host}, and would be lost with it; another host has room"
+        yield Finding("warning", "spread", text, f"odysseyctl rollout restart {key} places them anew")
     for risk in examined.risks:
         yield Finding("warning", "store", risk, "set the database up as docs/stores.md says")
     yield from _of_image_stores(examined.hosts)

@@ -7,7 +7,7 @@ Placing a node looks at each host once: O(hosts); giving an address looks at the
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache
 from ipaddress import IPv4Address
@@ -114,6 +114,24 @@ def rooms(snapshot: Snapshot) -> dict[str, Room]:
             host.pending += node.name in snapshot.pending
             if node.phase == STANDBY:
                 host.standby[key] += 1
+    return found
+
+
+def gathered(snapshot: Snapshot, connected: Container[str]) -> dict[str, str]:
+    """By network, the host that has all of its several nodes, though another one has labels and room for them."""
+    if snapshot.inventory is None:
+        return {}
+    there, found = rooms(snapshot), {}
+    usable = [room for name, room in there.items() if name in connected and snapshot.closed(name) is None]
+    for network in filter(None, map(snapshot.network, sorted(snapshot.networks))):
+        hosts = [there[node.host].host for node in snapshot.admitted(network.key) if node.host in there]
+        if len(hosts) < 2 or network.stateful or snapshot.rollout(network.key).moving:
+            continue
+        metal, site = hosts[0].metal, site_name(hosts[0])
+        others = (one for one in usable if one.host.metal != metal and one.fits(network))
+        allowed = (not network.keep or site_name(one.host) == site for one in others)
+        if all(host.metal == metal for host in hosts) and any(allowed):
+            found[network.key] = metal
     return found
 
 

@@ -62,6 +62,10 @@ def test_a_cluster_that_is_well_tells_what_was_checked() -> None:
     assert "h2 eth1 is cabled to sw2:2, and frames of 1500 bytes arrive" in texts
 
 
+def test_a_network_that_has_gathered_on_one_host_is_a_warning() -> None:
+    assert "all nodes of shop/app run on h1" in told(cluster(), replace(EXAMINED, gathered={"shop/app": "h1"}))
+
+
 def test_a_new_kind_of_participant_is_not_taken_for_a_controller(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(ROLES, "census", Role(participates=True, named="one"))
     found = findings_of(cluster(connected=frozenset({"census", "names", "controller-2"})), (), EXAMINED)
