@@ -135,6 +135,17 @@ def gathered(snapshot: Snapshot, connected: Container[str]) -> dict[str, str]:
     return found
 
 
+def _awaited(snapshot: Snapshot) -> dict[str, dict[str, Network]]:
+    """By host, the wanted nodes that do not exist now and can start only there, at their volumes."""
+    found: dict[str, dict[str, Network]] = {}
+    for key, state in snapshot.networks.items():
+        for node in sorted(state.returning) if state.count else ():
+            missing = node not in snapshot.nodes and node not in snapshot.pending
+            if missing and node in state.homes and (network := snapshot.made(key)) is not None:
+                found.setdefault(state.homes[node], {})[node] = network
+    return found
+
+
 SPREAD = ("site", "rack")
 """Labels of hosts that tell where they stand, the widest first: what fails together there carries few of a network."""
 
@@ -169,6 +180,7 @@ class Allocator:
         self._taken = set(snapshot.taken_addresses())
         self._pools: dict[str, AddressPool] = {}
         self._rooms = rooms(snapshot)
+        self._awaited = _awaited(snapshot)
         self._spreads: dict[tuple[str, int], _Spread] = {}  # by network and revision
         self._clusters: dict[tuple[str, str], _Spread] = {}  # by platform and image
         self._left: dict[tuple[str, str], dict[str, Volume]] = {}  # what nodes left, by host and node
@@ -257,6 +269,7 @@ class Allocator:
             expected = f"a free address for {node}; all are in use or held by open transactions"
             raise PlanRefused(lack(Cause.SUBNET, network_path(network.name, "subnet"), str(network.subnet), expected))
         room.take(network.key, network)
+        self._awaited.get(room.host.name, {}).pop(node, None)
         spread.take(room.host)
         cluster.take(room.host)
         others = {name: "has to pull the image first" for name, rank in ranks.items() if rank[0] > best[0]}
@@ -332,7 +345,23 @@ class Allocator:
         if not room.host.matches(network.labels):
             return "labels do not match"
         unfit = self._unfit(name, network, image)
-        return unfit or room.lacks(network) or self._separation.objection(name, network, room.networks)
+        # Those who have no other host either do not give way: two could wait for each other.
+        return unfit or self._crowded(room, network) or (None if home or shared else self._kept(room, network))
+
+    def _crowded(self, room: Room, network: Network) -> str | None:
+        return room.lacks(network) or self._separation.objection(room.host.name, network, room.networks)
+
+    def _kept(self, room: Room, network: Network) -> str | None:
+        """Whom a node here would keep from its volume, for good: no node is moved to make way for another."""
+        if not (awaited := self._awaited.get(room.host.name)):
+            return None
+        trial = replace(room, networks=Counter())
+        for node, other in awaited.items():
+            if other.key != network.key and trial.fits(other):  # it may wait for a task of its own network
+                trial.take(other.key, other)
+                if self._crowded(trial, network):
+                    return f"keeps a place for {self._snapshot.told(other.platform, node)}, whose volume is there"
+        return None
 
     def _cause(self, network: Network, image: Image, reasons: Mapping[str, str]) -> Cause:
         """Room is not what lacks while some host has it, and is only unfit."""

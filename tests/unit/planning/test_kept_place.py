@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""A node that has to go back to its volume finds its place still free."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from odyssey.planning.goals import FenceGoal, ReleaseGoal, ScaleGoal
+from odyssey.planning.steps import PlanRefused
+from tests.unit.deciding.cluster import Cluster
+from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, running
+
+
+def after_a_power_cut(hosts: Json) -> World:
+    """The host of the database is back and empty."""
+    app = network(1, count=1, dependsOn={"db": opening(5432)})
+    shop = platform({"app": app, "db": network(2, count=1, stateful={"volume": "/data"})})
+    world = running(shop, documents={"inventory": hosts}, hosts=2)
+    home, present = world.state.nodes["shop-db-1"].host, world.state.present
+    world.state = replace(world.state, present=present - {home})
+    world.reach(FenceGoal(home, ("shop/db",), "it is lost"))
+    world.state = replace(world.state, present=present)
+    world.reach(ReleaseGoal(home))
+    return world
+
+
+@pytest.mark.parametrize(("hosts", "count"), [(inventory(2, nodes=1), 2), (inventory(2, nodes=2, reflects="no"), 3)])
+def test_nobody_takes_its_room_or_comes_where_it_could_not_be_beside_it(hosts: Json, count: int) -> None:
+    world = after_a_power_cut(hosts)
+    with pytest.raises(PlanRefused) as refused:
+        world.reach(ScaleGoal("shop", "app", count))
+    assert "keeps a place for shop-db-1" in refused.value.faults[0].message
+    Cluster(world).settle()
+    assert world.state.admitted("shop/db")
+
+
+def test_others_get_the_room_beside_it_and_its_own_once_it_is_not_wanted() -> None:
+    world = after_a_power_cut(inventory(2, nodes=2))
+    world.reach(ScaleGoal("shop", "app", 3))
+    world.reach(ScaleGoal("shop", "db", 0))
+    world.reach(ScaleGoal("shop", "app", 4))
+    assert len(world.state.admitted("shop/app")) == 4
