@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import math
 import re
 import sys
 import time
@@ -28,6 +30,7 @@ CALL_TIMEOUT = 3600.0
 RETURN_TIME = 10.0
 """Seconds after a reconnect for which a refusal is not believed: odysseyd restarted, and its hosts come back too."""
 RETURN_PAUSE = 0.5
+SHOW_TIMEOUT = 30.0
 
 _ID = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
@@ -198,7 +201,15 @@ def _call(app: App, method: str, params: Mapping[str, Any], progress: Progress) 
             try:
                 return session.call(method, params, on_progress=progress.update, timeout=CALL_TIMEOUT)
             except Failure as error:
-                if error.exit_code != Exit.REFUSED or session.since_reconnect() > RETURN_TIME:
+                if error.exit_code != Exit.REFUSED or math.isinf(session.since_reconnect()):
+                    raise
+                if session.since_reconnect() > RETURN_TIME:
+                    # Only the rest was refused if the odysseyd before has begun it. One that was not begun is unknown.
+                    with contextlib.suppress(Failure):
+                        asked = {"id": params.get("call", params)["id"]}
+                        if kept := _committed(session.call("call.show", asked, timeout=SHOW_TIMEOUT)):
+                            error.exit_code = int(Exit.FAILED)  # type: ignore[misc]
+                            error.advice = f"Committed and kept: {', '.join(kept)}."
                     raise
                 progress.update(
                     {"kind": "message", "text": f"{error.message}; hosts may not be back yet, trying again"}

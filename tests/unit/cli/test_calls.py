@@ -454,6 +454,19 @@ def test_a_refusal_long_after_a_restart_is_believed(
     assert ctl("network", "scale", "shop/app", "3").exit_code == 3
 
 
+def test_a_call_that_was_begun_before_a_restart_does_not_end_as_if_nothing_was_done(
+    ctl: Ctl, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def restarting(_: Call) -> dict[str, Any]:
+        raise Hangup if len(service_calls(daemon)) == 1 else RpcFault("refused", "the plan is refused")
+
+    daemon.answers |= {"service.call": restarting, "call.show": {**DONE, "state": "interrupted"}}
+    monkeypatch.setattr(submit, "RETURN_TIME", -1.0)
+    result = ctl("network", "scale", "shop/app", "3")
+    assert result.exit_code == 4 and "Committed and kept" in result.stderr and "The work may go on" in result.stderr
+    assert ctl("network", "scale", "shop/app", "3").exit_code == 3, "this one was refused from the beginning"
+
+
 def test_a_daemon_that_does_not_come_back_is_given_up(ctl: Ctl, daemon: FakeDaemon) -> None:
     def gone(_: Call) -> None:
         daemon.path.unlink()
