@@ -127,8 +127,12 @@ def _away(sight: Sight, name: str) -> Alarm:
 
 def way_out(sight: Sight, name: str) -> str:
     """The command that takes a switch out of use that is away; empty where it would be refused, or leave none."""
-    spared = sight.away == [name] and len(sight.switches) > 1
-    return f"odysseyctl switch maintenance {name} on --force" if spared else ""
+    if sight.away != [name] or len(sight.switches) < 2:
+        return ""
+    # It may still forward for them, and --force skips the refusal that would name them.
+    alone = sight.hanging_on.get(name)
+    cost = f" (that leaves {named(alone)} without a switch)" if alone else ""
+    return f"odysseyctl switch maintenance {name} on --force{cost}"
 
 
 _NO_PORT = "name in the inventory a port that the switch has, by its OpenFlow number"

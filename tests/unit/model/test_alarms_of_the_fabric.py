@@ -39,6 +39,12 @@ def test_a_switch_that_is_off_and_blocks_every_change_is_critical_and_told_with_
     assert not any("maintenance" in alarm.remedy for alarm in both), "it is refused while the other one is away"
 
 
+def test_the_way_out_tells_who_hangs_on_that_switch_alone() -> None:
+    seen = sight(fabric=samples.report(away=("sw1",)))
+    del seen.inventory["hosts"]["h3"]["attachments"][1]
+    assert one(seen).remedy.endswith("sw1 on --force (that leaves the border edge, h3 without a switch)")
+
+
 def test_a_switch_that_was_refused_is_told_with_the_reason_and_does_not_hang() -> None:
     fabric = samples.report(away=("sw1",))
     fabric["switches"]["sw1"]["refused"] = "the certificate of odyssey://lab/switch/sw1 ended"
