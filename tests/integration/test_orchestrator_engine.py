@@ -77,6 +77,14 @@ async def test_an_inventory_tells_that_it_takes_the_last_way_between_switches(wo
     assert note.startswith("no link leads from sw1 to sw2 any more")
 
 
+async def test_an_inventory_tells_that_the_router_has_to_follow_a_border(world: World) -> None:
+    await world.call("setInventory", "a", {"document": inventory(3)})
+    document = inventory(3)
+    document["fabric"]["borders"]["edge"]["vlan"] = 98
+    (note,) = (await world.call("setInventory", "b", {"document": document}, dryRun=True))["plan"]["notes"]
+    assert note.startswith("nothing passes the border edge unless its router has the new VLAN")
+
+
 async def test_a_first_apply_that_starts_no_node_leaves_nothing(world: World) -> None:
     await world.call("setInventory", "inventory", {"document": inventory(3)})
     before = set(world.view.documents)

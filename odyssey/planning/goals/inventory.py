@@ -48,6 +48,7 @@ class InventoryGoal(Goal):
                 f"nodes on {hosts} get other switch ports, and may be cut off unless the cables lead there: "
                 "odysseyctl switch cabling tells where they do"
             )
+        builder.notes.extend(_for_routers(before, inventory) if before is not None else ())
         if before is None or before.document != self.document:
             draft = Draft("set the inventory", RETURN)
             draft.change("inventory", self.document)
@@ -83,6 +84,13 @@ def _recabled(before: Inventory, after: Inventory, now: Snapshot) -> Iterator[st
         ports = {one.nic: one.at for one in before.hosts[name].attachments}
         if any(ports.get(one.nic, one.at) != one.at for one in after.hosts[name].attachments):
             yield name
+
+
+def _for_routers(before: Inventory, after: Inventory) -> Iterator[str]:
+    """Changes of borders that routers have to follow. No alarm tells of a silent one, for it may only limit ARP."""
+    for name, new in after.fabric.borders.items():
+        if before.fabric.borders.get(name, new).vlan != new.vlan:
+            yield f"nothing passes the border {name} unless its router has the new VLAN too: odysseyctl doctor asks it"
 
 
 def _adds_only_hosts(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
