@@ -57,7 +57,7 @@ class Dials:
         self._driver = driver
         self._table = table
         self._waits: dict[tuple[str, ...], Waits] = {}
-        self._listens: dict[tuple[str, ...], tuple[frozenset[int] | None, int]] = {}  # and at how many looks in a row
+        self._listens: dict[tuple[str, ...], tuple[frozenset[Target] | None, int]] = {}  # and for how many looks
         self._warned = False
 
     async def run(self) -> None:
@@ -76,7 +76,7 @@ class Dials:
             listens[key] = ports, looks + 1 if ports == before else 1
         self._waits, self._listens = waits, listens
 
-    async def _sockets(self, name: str) -> tuple[Collection[Target], frozenset[int] | None]:
+    async def _sockets(self, name: str) -> tuple[Collection[Target], frozenset[Target] | None]:
         try:
             return await self._driver.unanswered(name), await self._driver.listening(name)
         except NodeError as error:
@@ -91,9 +91,12 @@ class Dials:
         told: dict[str, Any] = {}
         if lasting := self._waits.get(key, Waits()).lasting():
             told["unanswered"] = [{"address": address, "port": port} for address, port in lasting]
-        ports, looks = self._listens.get(key, (None, 0))
-        if ports is not None and looks >= LOOKS and len(ports) <= TARGETS:
+        sockets, looks = self._listens.get(key, (None, 0))
+        if sockets is not None and looks >= LOOKS and len(ports := {port for _, port in sockets}) <= TARGETS:
             told["listening"] = sorted(ports)
+            own = node.spec.attachment.address, node.spec.attachment.address6
+            if narrow := ports - {port for address, port in sockets if address not in own}:
+                told["ownAddressOnly"] = sorted(narrow)
         return told
 
 

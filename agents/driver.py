@@ -153,8 +153,8 @@ class HostDriver(ABC):
         """Tell the addresses and TCP ports from which a node waits for the answer to a SYN at this moment."""
 
     @abstractmethod
-    async def listening(self, node: str) -> frozenset[int] | None:
-        """Tell the TCP ports on which a node listens to others; None if that cannot be told."""
+    async def listening(self, node: str) -> frozenset[tuple[str, int]] | None:
+        """Tell the addresses and TCP ports on which a node listens to others; None if that cannot be told."""
 
     @abstractmethod
     async def ended(self, node: str) -> str | None:

@@ -213,7 +213,7 @@ class DockerDriver(HostDriver):
         return await self._sockets(node, unanswered) or ()
 
     @as_node_errors
-    async def listening(self, node: str) -> frozenset[int] | None:
+    async def listening(self, node: str) -> frozenset[tuple[str, int]] | None:
         return await self._sockets(node, listening)
 
     async def _sockets(self, node: str, read: Callable[[], T]) -> T | None:

@@ -165,19 +165,26 @@ def unanswered() -> set[tuple[str, int]]:
     with contextlib.closing(_sockets(1 << _SYN_SENT)) as sockets:
         for family, _, _, port, local, remote in itertools.islice(sockets, DIALS):
             if local != remote and not remote.startswith(_LOOPBACK[family]):
-                six = ipaddress.IPv6Address(remote)
-                address = ipaddress.IPv4Address(remote[:4]) if family == socket.AF_INET else six.ipv4_mapped or six
-                found.add((str(address), port))
+                found.add((_address(family, remote), port))
     return found
 
 
-def listening() -> frozenset[int] | None:
-    """The TCP ports on which it listens to others, None with over `DIALS` sockets; call it inside the namespace."""
+def listening() -> frozenset[tuple[str, int]] | None:
+    """Where it listens to others by TCP, None with over `DIALS` sockets; call it inside the namespace."""
     with contextlib.closing(_sockets(1 << _LISTEN)) as sockets:
         found = list(itertools.islice(sockets, DIALS + 1))
     if len(found) > DIALS:  # with SO_REUSEPORT, those of one port could hide all others
         return None
-    return frozenset(port for family, _, port, _, local, _ in found if not local.startswith(_LOOPBACK[family]))
+    return frozenset(
+        (_address(family, local), port)
+        for family, _, port, _, local, _ in found
+        if not local.startswith(_LOOPBACK[family])
+    )
+
+
+def _address(family: int, packed: bytes) -> str:
+    six = ipaddress.IPv6Address(packed)
+    return str(ipaddress.IPv4Address(packed[:4]) if family == socket.AF_INET else six.ipv4_mapped or six)
 
 
 def _sockets(states: int) -> Generator[tuple[int, int, int, int, bytes, bytes], None, None]:

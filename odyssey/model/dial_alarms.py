@@ -39,10 +39,10 @@ class _Closed:
 
 def closed_ports(sight: Sight, state: Snapshot, platform: str | None = None) -> Iterator[Alarm]:
     """At most one alarm of each kind for a network, of one platform or of all."""
-    for exposed in filter(None, map(state.network, sorted(state.networks))):
+    for one in filter(None, map(state.network, sorted(state.networks))):
         # Old nodes lack the port that comes with their update.
-        if exposed.exposed_to and platform in (None, exposed.platform) and not state.rollout(exposed.key).moving:
-            yield from itertools.islice(_unheard(sight, exposed), 1)
+        if (one.exposed_to or one.service) and platform in (None, one.platform) and not state.rollout(one.key).moving:
+            yield from itertools.islice(_unheard(sight, state, one), 1)
     waiting: dict[str, list[Json]] = defaultdict(list)
     for node in sight.nodes:
         stays = node["phase"] != DRAINING and f"node/{node['node']}" not in sight.held
@@ -86,8 +86,8 @@ def _lies_in(network: Network, text: str) -> bool:
         return False
 
 
-def _unheard(sight: Sight, network: Network) -> Iterator[Alarm]:
-    """Borders whose clients are all refused. One port that is heard is enough: a program may open others on demand."""
+def _unheard(sight: Sight, state: Snapshot, network: Network) -> Iterator[Alarm]:
+    """Where clients are all refused. One port that is heard is enough: a program may open others on demand."""
     if "NET_ADMIN" in network.container.get("capabilities", ()):  # it may redirect ports, or pass them on
         return
     told = [sight.seen(node) for node in sight.nodes_of(network.key) if node["phase"] == ADMITTED]
@@ -101,6 +101,26 @@ def _unheard(sight: Sight, network: Network) -> Iterator[Alarm]:
             text = f"{network.key} is exposed to {border} on {opened}, but listens {where}"
             remedy = f"correct exposedTo.{border} and apply, or let the program listen there, on all its addresses"
             yield Alarm(Severity.MAJOR, f"network/{network.key}", text, remedy)
+    yield from _unserved(state, network, told)
+
+
+def _unserved(state: Snapshot, network: Network, told: list[Json]) -> Iterator[Alarm]:
+    """No switch rewrites a service address, so a program that binds to `hostname -i` is healthy and refuses it.
+
+    One port that is served is enough: the users of others, such as that of metrics, may ask each node.
+    """
+    narrow = {L4Port("tcp", port) for one in told for port in one.get("ownAddressOnly", ())}
+    if network.service is None or not narrow:
+        return
+    users = filter(None, map(state.network, state.dependents(network.key)))
+    opened = {*itertools.chain(*network.exposed_to.values(), *(one.depends_on.get(network.key, ()) for one in users))}
+    served = {L4Port("tcp", port) for one in told for port in one["listening"]} - narrow
+    if opened & narrow and all(port.protocol == "tcp" and port not in served for port in opened):
+        ports = named([str(port) for port in sorted(opened & narrow)])
+        text = f"the service address {network.service.address} of {network.key} refuses {ports}: "
+        text += "the program listens only on the address of its node"
+        remedy = 'let it listen on 0.0.0.0; or take "service" out and apply: then its name means the nodes'
+        yield Alarm(Severity.MAJOR, f"network/{network.key}", text, remedy)
 
 
 def _of_network(sight: Sight, state: Snapshot, network: Network, nodes: list[Json]) -> Iterator[Alarm]:

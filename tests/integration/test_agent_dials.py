@@ -38,7 +38,7 @@ def test_targets_of_both_families_are_found_up_to_a_limit() -> None:
         for port, address in enumerate(("0.0.0.0", "::", "192.0.2.1", "127.0.0.1", "::1"), 80):
             family = socket.AF_INET6 if ":" in address else socket.AF_INET
             stack.enter_context(socket.create_server((address, port), family=family))
-        assert listening() == frozenset({80, 81, 82})
+        assert listening() == frozenset({("0.0.0.0", 80), ("::", 81), ("192.0.2.1", 82)})
         for _ in range(DIALS):
             stack.enter_context(socket.create_server(("0.0.0.0", 90), reuse_port=True))
         assert listening() is None

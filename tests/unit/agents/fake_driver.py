@@ -121,7 +121,7 @@ class FakeDriver(HostDriver):
     async def unanswered(self, node: str) -> Collection[tuple[str, int]]:
         return ()
 
-    async def listening(self, node: str) -> frozenset[int] | None:
+    async def listening(self, node: str) -> frozenset[tuple[str, int]] | None:
         return None
 
     async def ended(self, node: str) -> str | None:

@@ -54,7 +54,8 @@ async def test_a_kernel_that_does_not_tell_is_logged_once(
 
 
 async def test_where_a_node_listens_is_told_once_that_lasts(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
-    looks = [frozenset(), *[frozenset({80})] * LOOKS, *[frozenset(range(TARGETS + 1))] * LOOKS]
+    many = frozenset(("::", port) for port in range(TARGETS + 1))
+    looks = [frozenset(), *[frozenset({("0.0.0.0", 80), ("::", 80)})] * LOOKS, *[many] * LOOKS]
     monkeypatch.setattr(stage.driver, "listening", AsyncMock(side_effect=looks))
     await stage.add("t1")
     for number in range(len(looks)):
@@ -62,3 +63,13 @@ async def test_where_a_node_listens_is_told_once_that_lasts(stage: Stage, monkey
         seen = await stage.participant.observe()
         schemas.check("agent-observation", seen)
         assert seen["nodes"]["shop-app-3"].get("listening") == ([80] if number == LOOKS else None)
+
+
+async def test_ports_that_only_its_own_address_has_are_told(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    sockets = frozenset({("172.16.20.3", 80), ("172.16.20.3", 81), ("172.16.20.1", 81), ("0.0.0.0", 82)})
+    monkeypatch.setattr(stage.driver, "listening", AsyncMock(return_value=sockets))
+    await stage.add("t1")
+    for _ in range(LOOKS):
+        await stage.participant.dials.look()
+    schemas.check("agent-observation", seen := await stage.participant.observe())
+    assert seen["nodes"]["shop-app-3"]["ownAddressOnly"] == [80]

@@ -116,3 +116,23 @@ def test_a_program_that_keeps_the_address_of_a_former_node(app: Json, db: Json, 
     state = running(platform({"app": network(1, dependsOn={"db": opening(5432)}) | app, "db": network(2) | db})).state
     found = list(closed_ports(dialling(state, (address, 5432)), state))
     assert [f"dialling {address}, where shop/db has no node any more" in one.text for one in found] == [True] * told
+
+
+@pytest.mark.parametrize(
+    ("more", "own", "ports"),
+    [
+        ({"service": {}}, [80], "tcp 80"),
+        ({"service": {}, "exposedTo": {"edge": opening(443)}}, [80, 443], "tcp 80, tcp 443"),
+        ({"service": {}, "exposedTo": {"edge": opening(443)}}, [80], None),
+        ({"service": {}, "peers": opening(443)}, [443], None),
+        ({}, [80, 443], None),
+    ],
+)
+def test_a_service_address_that_refuses_all_its_users_is_told(more: Json, own: list[int], ports: str | None) -> None:
+    state = running(
+        platform({"web": network(1, dependsOn={"core": opening(80, 81)}), "core": network(2, **more)})
+    ).state
+    nodes = {name: {"healthy": True, "listening": [80, 443], "ownAddressOnly": own} for name in state.nodes}
+    sight = Sight(0, state.documents(), agents={node.host: {"nodes": nodes} for node in state.nodes.values()})
+    found = [one.text.partition(":")[0] for one in closed_ports(sight, state)]
+    assert found == ([f"the service address 10.2.0.1 of shop/core refuses {ports}"] if ports else [])
