@@ -112,10 +112,10 @@ def renamed(draft: Draft, others: Iterable[Draft]) -> None:
 
 def _rename(draft: Draft, name: str, other: Draft) -> None:
     # Not the scheme, user, password or path of a URL or a connection string, which often are called so too.
-    word = re.compile(rf"{_NO_LOGIN}(?<![\w.-])(?<!\w/){re.escape(name)}(?![\w-]|\.\w|://|[^/\s]*@)")
+    word = re.compile(rf"{_NO_LOGIN}(?<![\w.-])(?<![\w)]/){re.escape(name)}(?![\w-]|\.\w|://|[^/\s]*@)")
     text = f"{name} is called {other.network} here"
     for variable, value in draft.document.get("environment", {}).items():
-        if not any(mentions(draft, [name], variable)):
+        if not any(mentions(draft, [name], variable)) or not word.search(value):
             continue
         if meaning := _no_node(name, variable, value, own=other is draft):
             draft.guessed("environment", f"{variable} keeps {name}, as {meaning}; if it means the service, {text}")

@@ -375,3 +375,12 @@ def test_a_project_of_which_nothing_goes_on_running_is_refused() -> None:
 def test_a_password_among_the_options_in_a_variable_is_told() -> None:
     text = "services: {web: {image: a, environment: {INSTALL: --user anna --password hunter2, OPTIONS: --no-password}}}"
     assert any("Passwords stand in the document (web INSTALL)" in step for step in made(text).report.steps)
+
+
+@pytest.mark.parametrize("value", ["mysql://wiki:x@db/wiki", "wiki:1234@tcp(db:3306)/wiki"])
+def test_a_database_that_is_called_like_a_container_is_not_renamed_nor_said_to_be(value: str) -> None:
+    text = (
+        f"services: {{app: {{image: a, container_name: wiki, environment: {{DSN: '{value}'}}}}, db: {{image: mysql}}}}"
+    )
+    assert networks(text)["app"]["environment"] == {"DSN": value}
+    assert not [note for note in made(text).report.notes if "is called app" in note.text]
