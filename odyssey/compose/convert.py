@@ -202,7 +202,9 @@ def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
     if bare := ", ".join(draft.network for draft in closed if draft.service.get("network_mode") == "host"):
         yield f'No client can connect to {bare}, since network_mode: host tells no port: say ports, or "exposedTo"'
     elif local and len(closed) == len(drafts):
-        yield f'No client can connect, since all ports ({", ".join(local)}) are of 127.0.0.1: "exposedTo" opens one'
+        # "exposedTo" alone would leave it without a service address and a health check.
+        remedy = "publish one without that address, and import again with --force"
+        yield f"No client can connect, since all ports ({', '.join(local)}) are of 127.0.0.1: {remedy}"
 
 
 def _has_routes(service: Json) -> bool:
