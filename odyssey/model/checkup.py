@@ -237,8 +237,7 @@ def _explained(sight: Sight, host: str) -> Iterator[str]:
 def _of_switch(sight: Sight, name: str, examined: Examined) -> Iterator[Finding]:
     there, seen = part(examined.connections, "switches").get(name), sight.switches.get(name, {})
     if name not in sight.inventory["fabric"]["switches"]:
-        assert there is not None
-        yield Finding("warning", "inventory", f"{_described(name, there)}; it is in no inventory", f"name it: {_APPLY}")
+        yield from _of_new_switch(name, part(examined.connections, "switches"))
     elif name in sight.unused and there is None:
         remedy = "once it is back: look at its power, and at its way to TCP port 6653"
         text = f"{name} is out of use, and not connected"
@@ -302,6 +301,14 @@ def _of_border(sight: Sight, name: str, answer: str) -> Iterator[Finding]:
     elif answer == "silent":
         remedy = "look at its cable, its address and its VLAN; one that limits ARP may be well all the same"
         yield Finding("warning", "router", f"{who} does not answer ARP", remedy)
+
+
+def _of_new_switch(name: str, connected: Json) -> Iterator[Finding]:
+    there = connected[name]
+    yield Finding("warning", "inventory", f"{_described(name, there)}; it is in no inventory", f"name it: {_APPLY}")
+    if same := {other for other, one in connected.items() if one["datapathId"] == there["datapathId"]} - {name}:
+        remedy = "give each switch an id of its own (docs/install.md, step 5)"
+        yield Finding("fault", "datapath id", f"{name} has the same datapath id as {named(sorted(same))}", remedy)
 
 
 def _described(name: str, there: Json) -> str:

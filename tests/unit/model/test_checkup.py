@@ -242,3 +242,13 @@ def test_a_controller_that_the_switches_do_not_dial_is_named() -> None:
     both = [{"name": "controller", "leads": True, "reach": 2}, {"name": "controller-2", "leads": False, "reach": 0}]
     seen = cluster(controllers=both, connected=frozenset({"controller", "controller-2", *HOSTS}))
     assert [one.subject for one in wrong(seen) if "0 of the 2 switches" in one.text] == ["controller/controller-2"]
+
+
+def test_two_new_switches_with_one_datapath_id_are_a_fault() -> None:
+    ids = {"sw1": 1, "sw2": 1, "sw3": 3}
+    there = {name: {"address": "10.0.0.1", "datapathId": f"{one:016x}", "ports": []} for name, one in ids.items()}
+    found = wrong(Sight(NOW, {}), Examined("1.0.0", connections={"switches": there}))
+    assert [(one.result, one.text) for one in found if one.check == "datapath id"] == [
+        ("fault", "sw1 has the same datapath id as sw2"),
+        ("fault", "sw2 has the same datapath id as sw1"),
+    ]
