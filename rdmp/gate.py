@@ -111,7 +111,8 @@ class Gate:
             return None
         first, last, _ = self._twins.get(name, (now, now, both))
         self._twins[name] = first if now - last <= TWIN_SECONDS else now, now, both
-        return "replaced", f"{name} is connected from {both[0]}: do two machines have one certificate?"
+        remedy = "on the wrong one, type what `odysseyctl host join NAME` prints for its own name, with --force"
+        return "replaced", f"{name} is connected from {both[0]}, so two machines may have one certificate; {remedy}"
 
     def twins(self) -> Mapping[str, tuple[str, str]]:
         """Return, by participant, the address that has its place, and another one that keeps asking for it."""

@@ -229,7 +229,7 @@ def require_joinable(daemon: Daemon, name: str, token: str, enrolment: Sequence[
         raise MachineError(f"this is {who}, and the command leads to another cluster; {_LEAVE}")
     if who.name != name and not force:
         remedy = f"if it shall be {name}, paste the command here with --force at its end"
-        raise MachineError(f"this is {who.name}, and the command is for {name}; {remedy}")
+        raise MachineError(f"this machine has joined as {who.name}, and the command is for {name}; {remedy}")
 
 
 def _trusted(daemon: Daemon) -> Collection[str]:

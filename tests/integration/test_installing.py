@@ -85,7 +85,7 @@ def test_no_machine_is_set_up_twice_or_joins_as_another(walker: Walker, serving:
     for machine, typed, told in (
         ("h1", "odysseyctl setup --yes", "this machine is set up"),
         ("h2", "odysseyctl setup --yes", "this machine has joined a cluster"),
-        ("h2", command, "this is h2, and the command is for h3"),
+        ("h2", command, "has joined as h2, and the command is for h3"),
     ):
         before, done = machines.must(machine, FILES), machines.type(machine, typed)
         assert (done.returncode, told in done.stdout, machines.must(machine, FILES)) == (3, True, before), done.stdout

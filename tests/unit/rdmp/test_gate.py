@@ -27,7 +27,7 @@ def test_only_who_keeps_asking_for_the_place_of_another_is_a_twin() -> None:
     gate = Gate(2, lambda: now[0])
     assert gate.twin_refusal("h1", "192.0.2.11:1", "192.0.2.11:2") is None
     for now[0], told in ((0, False), (8, False), (1000, False), (1010, False), (1020, True)):
-        assert gate.twin_refusal("h1", "192.0.2.14:1", "192.0.2.11:2") is not None
+        assert "; on the wrong one" in str(gate.twin_refusal("h1", "192.0.2.14:1", "192.0.2.11:2"))
         assert gate.twins() == ({"h1": ("192.0.2.14", "192.0.2.11")} if told else {})
     now[0] += 60
     assert not gate.twins()
