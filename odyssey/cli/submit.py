@@ -11,7 +11,7 @@ import time
 import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import click
 
@@ -21,6 +21,9 @@ from odyssey.cli.interrupt import Undisturbed
 from odyssey.cli.output import is_terminal
 from odyssey.cli.progress import LineProgress, Progress
 from odyssey.cli.text import cell, columns, plural
+
+if TYPE_CHECKING:
+    from odyssey.cli.connection import Session
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -204,17 +207,20 @@ def _call(app: App, method: str, params: Mapping[str, Any], progress: Progress) 
                 if error.exit_code != Exit.REFUSED or math.isinf(session.since_reconnect()):
                     raise
                 if session.since_reconnect() > RETURN_TIME:
-                    # Only the rest was refused if the odysseyd before has begun it. One that was not begun is unknown.
-                    with contextlib.suppress(Failure):
-                        asked = {"id": params.get("call", params)["id"]}
-                        if kept := _committed(session.call("call.show", asked, timeout=SHOW_TIMEOUT)):
-                            error.exit_code = int(Exit.FAILED)  # type: ignore[misc]
-                            error.advice = f"Committed and kept: {', '.join(kept)}."
+                    _tell_kept(session, params.get("call", params)["id"], error)
                     raise
                 progress.update(
                     {"kind": "message", "text": f"{error.message}; hosts may not be back yet, trying again"}
                 )
                 time.sleep(RETURN_PAUSE)
+
+
+def _tell_kept(session: Session, call: str, refusal: Failure) -> None:
+    """Make a failure of a refusal that met only the rest of a call, which the odysseyd before had begun."""
+    with contextlib.suppress(Failure):  # a call that was not begun is unknown
+        if kept := _committed(session.call("call.show", {"id": call}, timeout=SHOW_TIMEOUT)):
+            refusal.exit_code = int(Exit.FAILED)  # type: ignore[misc]  # click reads it from the instance
+            refusal.advice = f"Committed and kept: {', '.join(kept)}."
 
 
 def exit_code(answer: Mapping[str, Any]) -> Exit:
