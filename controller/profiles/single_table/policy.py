@@ -57,6 +57,8 @@ class _Shape:
 
     def to(self, target: Target) -> Match:
         """Return the match for a destination."""
+        if not target.length:  # a switch reports no term whose mask is empty
+            return Match((*self.before, *self.after))
         mask = (1 << self.bits) - (1 << self.bits - target.length)
         return Match((*self.before, (self.field, target.value, mask), *self.after))
 

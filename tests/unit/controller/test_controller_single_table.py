@@ -139,6 +139,13 @@ def test_the_pin_of_a_client_wins_over_that_of_a_route_whose_member_shares_its_h
     assert [one.port for one in trace.deliveries] == [SwitchPort("sw1", 2)]
 
 
+def test_a_default_route_is_no_term_of_a_match() -> None:
+    """A switch leaves out what has an empty mask (OpenFlow 1.3.5, 7.2.3.5), so the entry would never be read back."""
+    documents = shop()
+    documents["inventory"]["fabric"]["borders"]["edge"]["routes"] = ["0.0.0.0/0"]
+    assert all(mask for entry in samples.compiled(documents).tables["sw1"] for _, _, mask in entry.match.terms)
+
+
 def test_a_return_is_told_by_its_port_alone() -> None:
     compilation = samples.compiled(shop())
     assert delivered(compilation, "shop-db-1", "shop-app-1", **samples.syn(5432, 40000)), "no flags are matched"
