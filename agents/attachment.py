@@ -25,6 +25,7 @@ from dataclasses import dataclass, field
 
 from agents.facts import Facts, HostNic, Link, Route
 from agents.spec import Attachment
+from schemas import ONLY_ANSWERS
 
 FIRST_METRIC = 10
 KEPT_METRIC = 100  # more, for the IPv6 routes that outlive a loss of carrier
@@ -83,6 +84,7 @@ ICMP_FILTER = f"""
     {_ARRIVES} icmp type destination-unreachable icmp code frag-needed @th,136,8 != 6 counter drop
     {_ARRIVES} icmpv6 type packet-too-big @th,112,8 != 6 counter drop
     {_ARRIVES} ip6 saddr ::ffff:0:0/96 counter drop
+    {_ARRIVES} ether saddr {ONLY_ANSWERS.to_bytes(6).hex(":")} tcp flags & (syn | ack) == syn counter drop
 """
 
 

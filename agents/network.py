@@ -83,7 +83,7 @@ class Network:
         await self._build(attachment, standing, namespace, nics, lines, plan.usable(attachment, nics))
 
     async def filter_icmp(self, namespace: Namespace) -> None:
-        """Keep errors from a node by which anybody could narrow its paths, and mapped senders. Raises NetworkError."""
+        """Keep from a node errors that narrow its paths, mapped senders and false answers. Raises NetworkError."""
         await run_program(["nft", "--file", "-"], plan.ICMP_FILTER, namespace)
 
     async def detach(self, namespace: Namespace) -> None:

@@ -77,7 +77,8 @@ def _of_programs() -> Iterator[Finding]:
         yield Finding("warning", "rsync", f"{PROGRAM} is missing: no volume can move", "apt-get install rsync")
     if shutil.which("nft") is None:
         remedy = "apt-get install nftables; systemctl restart odyssey-agent"
-        yield Finding("warning", "nftables", "nft is missing: nodes believe forged ICMP errors", remedy)
+        text = "nft is missing: nodes believe forged ICMP errors, and behind switches with one table forged answers"
+        yield Finding("warning", "nftables", text, remedy)
 
 
 async def _of_kernel(kind: str, probe: str, module: str) -> Finding:

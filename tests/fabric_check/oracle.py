@@ -38,7 +38,7 @@ from controller.intent.fabric import (
     SwitchPort,
 )
 from controller.profiles.base import Capabilities
-from schemas import first_member
+from schemas import ONLY_ANSWERS, first_member
 
 Packet = Mapping[str, int]
 LLDP_TO = 0x0180C200000E  # IEEE 802.1AB, nearest bridge
@@ -286,8 +286,19 @@ class Oracle:
             return self._to_service(packet, sender, holder, family, can, ports_known)
         if holder is not None:
             wish = self._wish(packet, sender, holder.network, family, can)
-            return self._verdict(wish, sender, holder.phase, (self._receiver(holder),), can, ports_known)
+            receiver = self._receiver(holder)
+            if self._only_answers(wish, sender, holder):
+                receiver = replace(receiver, source_mac=ONLY_ANSWERS)
+            return self._verdict(wish, sender, holder.phase, (receiver,), can, ports_known)
         return Verdict("nobody has the target address")
+
+    def _only_answers(self, wish: _Wish, sender: _Sender, node: Binding) -> bool:
+        """Tell whether a node must be told to look at the flags, for no switch does."""
+        if not (wish.tcp and wish.answers) or any(can.tcp_flags for can in self.capabilities.values()):
+            return False
+        if sender.group in self.inventory.borders:
+            return not (wish.asks and node.phase.serves)
+        return not self._between[sender.group, node.network]
 
     def _answered(self, packet: Packet, sender: _Sender, family: Family, can: Capabilities) -> Packet:
         """A datagram that answers those who ask a service comes from its address, whatever the server is bound to."""

@@ -12,10 +12,15 @@ import pytest
 
 from agents.namespace import Namespace
 from agents.network import Network, run_program
+from schemas import ONLY_ANSWERS
 from tests.integration.unshared import unshared
 
 _NODE = """
 ip link set lo name fab0 up
+ip link add fab1 address 02:00:00:00:00:01 type veth peer name switch
+ip link set fab1 up
+ip link set switch up
+ip addr add 192.0.2.1/24 dev fab1
 """
 MTU = 1300
 
@@ -48,7 +53,7 @@ async def test_only_an_error_that_quotes_tcp_arrives(node: Namespace, address: s
     for _ in range(2):  # as after a restart of the agent
         await Network("test").filter_icmp(node)
     assert (await node.run(first)).endswith(too_big(address, socket.IPPROTO_TCP)[4:])
-    assert (await run_program(["nft", "list", "ruleset"], None, node)).count("drop") == 3
+    assert (await run_program(["nft", "list", "ruleset"], None, node)).count("drop") == 4
 
 
 async def test_no_datagram_of_ipv6_poses_as_one_of_ipv4(node: Namespace) -> None:
@@ -68,3 +73,23 @@ async def test_no_datagram_of_ipv6_poses_as_one_of_ipv4(node: Namespace) -> None
 
     await Network("test").filter_icmp(node)
     assert await node.run(first) == "2001:db8::1"
+
+
+async def test_what_may_only_answer_opens_no_connection(node: Namespace) -> None:
+    syn, ack = 0x02, 0x10
+
+    def arriving() -> set[int]:
+        with (
+            socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_TCP) as raw,
+            socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as switch,
+        ):
+            raw.settimeout(30)
+            start, ends = struct.pack("!BBHIBB", 0x45, 0, 40, 0, 64, 6), bytes([192, 0, 2, 2, 192, 0, 2, 1])
+            header = start + (-int.from_bytes(start + ends) % 0xFFFF).to_bytes(2) + ends
+            for port, (mac, flags) in enumerate([(ONLY_ANSWERS, syn), (ONLY_ANSWERS, syn | ack), (2 << 40, syn)]):
+                frame = bytes.fromhex(f"020000000001 {mac:012x} 0800")
+                switch.sendto(frame + header + struct.pack("!HH8xBB6x", 443, port, 0x50, flags), ("switch", 0))
+            return {int.from_bytes(raw.recv(100)[22:24]) for _ in range(2)}
+
+    await Network("test").filter_icmp(node)
+    assert await node.run(arriving) == {1, 2}

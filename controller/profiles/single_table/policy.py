@@ -35,6 +35,7 @@ from controller.profiles.single_table.layers import (
     Layers,
 )
 from controller.profiles.single_table.view import Source, SwitchView, Target, Terms
+from schemas import ONLY_ANSWERS
 
 _PROTOCOLS = {"tcp": PROTO_TCP, "udp": PROTO_UDP}
 _ANY_PORT = full_mask("in_port")
@@ -104,6 +105,8 @@ class PolicyEntries:
             for terms in self._ports(policy, "src"):
                 answering = policy.looks_up or terms["ip_proto"] == PROTO_TCP
                 targets = self._targets(client, policy, family, answering=answering)
+                if terms["ip_proto"] == PROTO_TCP and policy.key in self.view.fabric.guarded:
+                    targets = tuple(target.sent_from(ONLY_ANSWERS) for target in targets)
                 yield from self._let(layers.of(policy, layers.returns), answers, targets, family, terms, cookie)
             if client is not server:
                 targets = self._targets(client, policy, family, answering=False)
@@ -115,9 +118,7 @@ class PolicyEntries:
             return self.view.of_border(end, family, policy.addresses)
         return self.view.of_network(end, family)
 
-    def _targets(
-        self, end: Network | Border, policy: Policy, family: Family, *, answering: bool
-    ) -> tuple[Target, ...]:
+    def _targets(self, end: Network | Border, policy: Policy, family: Family, *, answering: bool) -> tuple[Target, ...]:
         if isinstance(end, Border):
             return self.view.to_border(end, family, policy.addresses)
         return self.view.to_network(end, family, answering=answering)

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from controller.entries.addresses import format_mac
 from controller.intent.fabric import Binding, Intent, Inventory, Phase, Refusal, Station, Switch
 from controller.profiles.base import Capabilities
+from controller.profiles.single_table.ways import SINGLE_TABLE_PROFILES
 
 NAMED_PAIRS = 3
 """How many pairs of nodes of one host a refusal names; the rest is counted."""
@@ -109,10 +110,11 @@ def notes(intent: Intent, switch: str, can: Capabilities) -> Iterator[str]:
         if number in inventory.switches[switch].blind_ports:
             what = f"port {number} cannot be matched (matchesInPort: no), so what it receives is believed to come from"
             yield f"{what} switch {far.switch}; connect nothing else there"
+    yield from _open_from_outside(intent, inventory, switch)
     here = _nodes_here(intent, inventory, switch)
     if not here:
         return
-    yield "returns are told by their source port: from the port of a service its nodes can also open connections"
+    yield "returns are told by their source port: some can open connections (docs/security.md, Forged answers)"
     yield "sources are held to the subnet of their network, not to the address of the node"
     if any(node.phase is Phase.DRAINING for node in here):
         yield "draining nodes still get new connections: the switch does not tell them from others"
@@ -128,6 +130,17 @@ def notes(intent: Intent, switch: str, can: Capabilities) -> Iterator[str]:
             yield f"{service.key}: clients on this switch get no member without pins"
         elif service.address6 is not None and can.ipv6:
             yield f"{service.key}: clients on this switch reach it by IPv4 only: pins are IPv4 prefixes"
+
+
+def _open_from_outside(intent: Intent, inventory: Inventory, switch: str) -> Iterator[str]:
+    """Yield the reaches whose returns come in here, and of which nobody looks at the flags."""
+    if all(one.profile in SINGLE_TABLE_PROFILES for one in inventory.switches.values()):
+        return
+    for policy in intent.policies.values():
+        by_tcp = policy.to_border and not policy.looks_up and any(one.protocol == "tcp" for one in policy.services)
+        if by_tcp and inventory.borders[policy.target].port_on(switch) is not None:
+            opened = f"whoever {policy.source} reaches behind {policy.target} can connect to every TCP port of it"
+            yield f"{opened}; let a firewall there pass only answers"
 
 
 def _nodes_here(intent: Intent, inventory: Inventory, switch: str) -> list[Binding]:

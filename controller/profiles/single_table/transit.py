@@ -159,6 +159,8 @@ class Surroundings:
         for family in self.view.fabric.families:
             if (target := self.view.to_node(node, port, family)) is None:
                 continue
+            if self.view.fabric.ways.plain:  # the first switch has said there whether it only answers
+                target = target.sent_from(None)
             terms = self._there(family, target)
             if mark is None:
                 yield self._from_trunk(TRANSIT + target.length, terms, target.actions, cookie)

@@ -94,6 +94,17 @@ class FabricView:
         return marks(self.inventory.mac)[0] if self.ways.plain else None
 
     @cached_property
+    def guarded(self) -> frozenset[str]:
+        """The keys of the policies whose TCP returns come from ``ONLY_ANSWERS``, so that nodes drop a SYN among them.
+
+        Not of networks that call each other: their returns stand above, and also take what the other policy opens.
+        None beside Open vSwitch, which tells walks by the source MAC.
+        """
+        policies = [one for one in self.intent.policies.values() if self.ways.plain and not one.from_border]
+        calls = {(one.source, one.target) for one in policies}
+        return frozenset(one.key for one in policies if (one.target, one.source) not in calls)
+
+    @cached_property
     def pins(self) -> Mapping[str, Mapping[IPv4Network, str]]:
         """Those of each network with a service.  A client that is not admitted yet has the member of its turn."""
         found = {key: dict(service.pins) for key, service in self.intent.services.items()}
@@ -164,6 +175,11 @@ class Target:
     def term(self, family: Family) -> tuple[int, int]:
         """Return value and mask of the destination."""
         return Block(self.value, self.length, None).term(family.bits)
+
+    def sent_from(self, mac: int | None) -> Target:
+        """Return the same with another source MAC; None: with the one that the frame has."""
+        vlan, _, *rest = self.actions  # as ``_rewrite`` and ``_into`` order them
+        return replace(self, actions=(vlan, *rest) if mac is None else (vlan, SetField("eth_src", mac), *rest))
 
     def back(self) -> tuple[Action, ...]:
         """Return the actions where it came in at this port."""

@@ -17,6 +17,7 @@ from controller.intent.fabric import IntentRefused, SwitchPort
 from controller.profiles import PROFILES
 from controller.profiles.openvswitch.reach import border_marks
 from controller.profiles.single_table.ways import SINGLE_TABLE_PROFILES
+from schemas import ONLY_ANSWERS
 from tests.bench.fabric import intents
 from tests.unit.controller import samples, single_tables
 from tests.unit.controller.single_tables import SINGLE, ring, service, shop
@@ -57,7 +58,7 @@ def test_a_dependency_is_one_entry_for_each_node_here_and_one_prefix_for_those_b
     into = f"set_field:8096->vlan_vid,{mac},set_field:02:fa:00:00:00:01->eth_dst,output:101"
     assert f"4024 tcp,dl_vlan=120,{beyond} {into}" in lines(compilation, "sw1", "policy/shop/app/db")
     arrives = lines(compilation, "sw2", "binding/shop-db-1")
-    delivery = f"set_field:4226->vlan_vid,{mac},set_field:02:00:ac:10:1e:02->eth_dst,output:3"
+    delivery = "set_field:4226->vlan_vid,set_field:02:00:ac:10:1e:02->eth_dst,output:3"
     assert arrives == [f"8032 ip,dl_vlan=4000,nw_dst=172.16.30.2 {delivery}"]
 
 
@@ -150,6 +151,42 @@ def test_a_return_is_told_by_its_port_alone() -> None:
     compilation = samples.compiled(shop())
     assert delivered(compilation, "shop-db-1", "shop-app-1", **samples.syn(5432, 40000)), "no flags are matched"
     assert any("source port" in note for note in PROFILES["nexus9000"].notes(compilation.intent, "sw1"))
+
+
+def reaching(network: str) -> dict[str, Any]:
+    reach = {"network": network, "border": "edge", "ports": [{"protocol": "tcp", "port": 443}]}
+    return {f"reach/{network}/edge": reach}
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "ports", "only_answers"),
+    [
+        ("edge", "shop-lb-1", (443, 22), True),
+        ("edge", "shop-db-1", (443, 22), True),  # beyond the trunk
+        ("shop-db-1", "shop-app-1", (5432, 22), True),
+        ("edge", "shop-lb-1", (443, 80), False),
+        ("shop-app-1", "shop-db-1", (40000, 5432), False),
+    ],
+)
+def test_a_node_is_told_what_may_only_answer(
+    source: str, target: str, ports: tuple[int, int], only_answers: bool
+) -> None:
+    compilation = samples.compiled(shop() | reaching("shop/lb") | reaching("shop/db"))
+    intent = compilation.intent
+    assert intent.inventory is not None
+    packet = single_tables.packet(intent, source, target, **samples.syn(*ports))
+    [one] = (
+        Fabric.of(compilation.tables, intent.inventory).trace(packet, samples.entrances(intent, source)[0]).deliveries
+    )
+    assert one.packet["eth_src"] == (ONLY_ANSWERS if only_answers else intent.inventory.mac)
+
+
+@pytest.mark.parametrize("other", ["nexus9000", "openvswitch"])
+def test_the_plan_tells_where_a_reach_opens_all_ports(other: str) -> None:
+    documents = shop() | reaching("shop/db")
+    documents["inventory"]["fabric"]["switches"]["sw2"]["profile"] = other
+    told = any("whoever shop/db reaches" in note for note in samples.compiled(documents).notes("sw1"))
+    assert told == (other == "openvswitch")
 
 
 def test_what_pretends_to_be_of_another_network_or_switch_is_dropped() -> None:
