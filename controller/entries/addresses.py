@@ -13,9 +13,9 @@ Address = IPv4Address | IPv6Address
 Prefix = IPv4Network | IPv6Network
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Family:
-    """One address family.
+    """One address family; there are only the two below.
 
     ``errors`` are the ICMP types that report an error about a packet: RFC 792 (destination unreachable, time exceeded,
     parameter problem; redirect would let a node steer others), RFC 4443 section 2.1 (types 1 to 4).

@@ -103,11 +103,11 @@ class Match:
 def match(**terms: int | tuple[int, int]) -> Match:
     """Build a match: ``field=value`` or ``field=(value, mask)``; a mask of zero compares nothing and is left out."""
     found = []
-    for name, term in terms.items():
+    for name in sorted(terms, key=_ORDER.__getitem__):
+        term = terms[name]
         value, mask = (term, full_mask(name)) if isinstance(term, int) else term
         if mask:
             found.append((name, value & mask, mask))
-    found.sort(key=lambda term: _ORDER[term[0]])
     return Match(tuple(found))
 
 

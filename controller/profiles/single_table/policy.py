@@ -137,7 +137,7 @@ class PolicyEntries:
         self, layer: Layer, source: Source, targets: tuple[Target, ...], family: Family, terms: Terms, cookie: int
     ) -> Iterator[FlowEntry]:
         """Let something go from a source to each target."""
-        for base in _bases(source, family):
+        for base in _bases(source, family) if targets else ():
             shape = _Shape.of(base | terms, family)
             for target in targets:
                 yield from self._entries(layer.at(target.rank), shape.to(target), source, target, cookie)
