@@ -6,10 +6,10 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Any
 
-from controller.compile.compiler import Compilation, compile_documents
+from controller.compile.compiler import Compilation, compile_documents, rerouted
 from controller.compile.evaluate import EvaluationError, Fabric
 from controller.entries.flows import FlowEntry, TableSet
 from controller.intent.fabric import Document, Intent, Inventory, SwitchPort
@@ -55,11 +55,7 @@ class Case:
     @cached_property
     def compilation(self) -> Compilation:
         """The compiled intent; raises IntentRefused."""
-        return compile_documents(self._stamped)
-
-    @cached_property
-    def _stamped(self) -> Mapping[str, Document]:
-        return {key: Document(value, 1) for key, value in self.documents.items()}
+        return compile_documents({key: Document(value, 1) for key, value in self.documents.items()})
 
     @cached_property
     def kinds(self) -> frozenset[bool]:
@@ -71,7 +67,7 @@ class Case:
         if self.tables is not None or self.kinds == {True}:
             return self.fabric.with_down(down)
         down = self.fabric.with_down(down).down
-        return Fabric.of(compile_documents(self._stamped, down).tables, self.inventory, down)
+        return Fabric.of(rerouted(self.compilation, down, frozenset()).tables, self.inventory, down)
 
     @property
     def intent(self) -> Intent:
@@ -114,8 +110,13 @@ class Case:
         few = [chance.sample(shots, min(len(shots), budget // 2)) for shots in arrives.values()]
         return [shot for shots in few for shot in shots]
 
-    def honest(self) -> Iterator[Shot]:
-        """Yield every packet by which an honest node uses what a policy allows."""
+    @cached_property
+    def usual_shots(self) -> list[Shot]:
+        """The packets by which a planted fault has to be found; they do not depend on the tables."""
+        return self.shots(300)
+
+    def honest(self) -> Iterator[Iterator[Shot]]:
+        """Yield, pair by pair, the packets by which an honest node uses what a policy allows."""
         return Packets(self.intent, random.Random(self.seed)).honest()
 
     def _judged(self, shot: Shot) -> bool:
@@ -194,6 +195,12 @@ class Case:
             at.switch in self._topology.costs(tuple(sorted({port.switch for port in receiver.ports})))
             for receiver in verdict.receivers
         )
+
+
+@cache
+def sound_case(seed: int, shape: Shape) -> Case:
+    """Draw a case once for all the faults that are planted in it."""
+    return Case.of(seed, shape)
 
 
 def overlapping(tables: TableSet) -> list[tuple[FlowEntry, FlowEntry]]:

@@ -55,11 +55,13 @@ class Failures:
     def shots(self) -> list[tuple[Shot, Verdict]]:
         """Return one packet that must be delivered for each entrance, receiver, family and kind of address."""
         found: dict[tuple[object, ...], tuple[Shot, Verdict]] = {}
-        for shot in self.case.honest():
-            verdict = self.case.oracle.judge(shot.packet, shot.at)
-            if verdict.receivers and not verdict.may_drop:
-                to_service = len(verdict.receivers) > 1 or verdict.receivers[0].name not in shot.what
-                found.setdefault((shot.at, verdict.receivers, shot.packet["eth_type"], to_service), (shot, verdict))
+        for pair in self.case.honest():
+            for shot in pair:
+                verdict = self.case.oracle.judge(shot.packet, shot.at)
+                if (receivers := verdict.receivers) and not verdict.may_drop:
+                    to_service = len(receivers) > 1 or receivers[0].name not in shot.what
+                    found.setdefault((shot.at, receivers, shot.packet["eth_type"], to_service), (shot, verdict))
+                    break  # its other ports lead to the same receivers
         return list(found.values())
 
     def mismatches(self) -> Iterator[Mismatch]:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property, partial
 from ipaddress import IPv4Address
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from controller.entries.addresses import FAMILIES, IPV4, Address, Family, Prefix, family_of
 from controller.entries.flows import (
@@ -93,8 +93,7 @@ class _Sender:
     sure: bool = True
 
 
-@dataclass(frozen=True, slots=True)
-class _Wish:
+class _Wish(NamedTuple):
     """How the policy sees a packet: it ``asks`` a port, or ``answers`` from one, or reports an ``error``.
 
     ``from_resolver``: it answers from the port of a resolver.
@@ -302,10 +301,12 @@ class Oracle:
 
     def _answered(self, packet: Packet, sender: _Sender, family: Family, can: Capabilities) -> Packet:
         """A datagram that answers those who ask a service comes from its address, whatever the server is bound to."""
+        if not can.learns or packet.get("ip_proto") != PROTO_UDP:
+            return {}
         service = self.intent.services.get(sender.group)
         address = None if service is None else service.address_of(family)
         group = self._place_of(family, packet[family.target])
-        if address is None or group in (None, sender.group) or not can.learns or packet.get("ip_proto") != PROTO_UDP:
+        if address is None or group in (None, sender.group):
             return {}
         wish = self._wish(packet, sender, str(group), family, can)
         return {family.source: int(address)} if wish.answers and not wish.asks else {}
@@ -343,6 +344,8 @@ class Oracle:
         elsewhere = packet[family.target if target in self.inventory.borders else family.source]
         asked = self._opened(sender.group, target, family, elsewhere)
         answered = self._opened(target, sender.group, family, elsewhere)
+        if not asked and not answered:
+            return _Wish()
         protocol = packet.get("ip_proto")
         if protocol == family.icmp:
             joined = any(not policy.looks_up for policy in (*asked, *answered))

@@ -91,7 +91,7 @@ class Packets:
 
     def draw(self, budget: int | None) -> list[Shot]:
         """Return about so many packets, None: every one; a third of them is not what an honest node sends."""
-        honest = list(self._sketches())
+        honest = [(pair, fields) for pair, ports in self._pairs() for fields in ports]
         if budget is not None:
             likely = [sketch for sketch in honest if sketch[0].joined]
             chosen = self.random.sample(likely, min(len(likely), budget // 2))
@@ -109,11 +109,11 @@ class Packets:
 
     # What honest nodes send
 
-    def honest(self) -> Iterator[Shot]:
-        """Yield all ports for the pairs that a policy joins."""
-        return (pair.shot(fields) for pair, fields in self._sketches() if pair.joined)
+    def honest(self) -> Iterator[Iterator[Shot]]:
+        """Yield all ports for each pair that a policy joins."""
+        return (map(pair.shot, ports) for pair, ports in self._pairs() if pair.joined)
 
-    def _sketches(self) -> Iterator[tuple[_Pair, Fields]]:
+    def _pairs(self) -> Iterator[tuple[_Pair, Sequence[Fields]]]:
         """Yield all pairs and ports, not yet as packets: most are never drawn."""
         for source, target in itertools.product(self._sources, self._targets):
             opened = self._between(source.group, target.group)
@@ -121,7 +121,7 @@ class Packets:
                 if family is target.family and frame[family.source] != target.address:
                     addressed = frame | {family.target: target.address}
                     pair = _Pair(f"{source.name} to {target.name}", at, addressed, bool(opened))
-                    yield from zip(itertools.repeat(pair), transports(family, opened))
+                    yield pair, transports(family, opened)
 
     def _between(self, one: str, other: str) -> tuple[tuple[str, int], ...]:
         found = {

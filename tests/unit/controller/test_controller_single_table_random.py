@@ -12,7 +12,7 @@ import pytest
 from controller.entries.flows import FlowEntry, Kind, Match, Output, TableSet, ToController, full_mask, match
 from controller.intent.fabric import IntentRefused
 from controller.profiles.single_table.layers import DENIED, INSIDE, STRANGER
-from tests.fabric_check.case import Case, Mismatch
+from tests.fabric_check.case import Case, Mismatch, sound_case
 from tests.fabric_check.cases import Shape
 from tests.fabric_check.failures import Failures
 from tests.fabric_check.run import Effort, run
@@ -168,7 +168,7 @@ FAULTS: Mapping[str, Change] = {
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_planted_fault_is_found(name: str) -> None:
     for seed in range(1, 120):
-        sound = Case.of(seed, Shape(("nexus9000",), mixed=0.0))
+        sound = sound_case(seed, Shape(("nexus9000",), mixed=0.0))
         try:
             compiled = sound.compilation.tables
         except IntentRefused:
@@ -177,7 +177,7 @@ def test_a_planted_fault_is_found(name: str) -> None:
         if tables == compiled:
             continue
         case = Case(seed, sound.documents, tables)
-        if next(chain(case.overlaps(), case.mismatches(case.shots(300))), None) is not None:
+        if next(chain(case.overlaps(), case.mismatches(sound.usual_shots)), None) is not None:
             return
     pytest.fail(f"nobody noticed: {name}")
 

@@ -12,7 +12,7 @@ import pytest
 import schemas
 from controller.intent.fabric import Intent, Refusal, SwitchPort
 from controller.profiles import PROFILES
-from tests.fabric_check.case import Case, Mismatch
+from tests.fabric_check.case import Case, Mismatch, sound_case
 from tests.fabric_check.cases import Shape, documents
 from tests.fabric_check.failures import EVERY_COMBINATION, Failures
 from tests.fabric_check.mutations import MUTATIONS
@@ -85,12 +85,12 @@ def test_no_frame_comes_to_a_port_twice_and_one_cut_cable_loses_nothing() -> Non
 @pytest.mark.parametrize("name", MUTATIONS)
 def test_a_planted_fault_is_found(name: str) -> None:
     for seed in range(1, 80):
-        sound = Case.of(seed, OPEN_VSWITCH)
+        sound = sound_case(seed, OPEN_VSWITCH)
         tables = MUTATIONS[name](sound.compilation.tables)
         if tables == sound.compilation.tables:
             continue
         case = Case(seed, sound.documents, tables)
-        found = case.mismatches(case.shots(300))
+        found = case.mismatches(sound.usual_shots)
         if next(chain(found, Failures(case).mismatches() if name in NEEDS_FAILURES else ()), None) is not None:
             return
     pytest.fail(f"nobody noticed: {name}")
