@@ -15,6 +15,7 @@ from tests.integration.controller_support import socket_in
 
 SO_RCVBUFFORCE = 33  # socket(7)
 PAUSE = 0.004  # seconds between two datagrams of one stream
+GATHER = 0.1  # seconds between two readings: to wake up for each datagram costs more than to read it
 ROOM = 8 << 20  # bytes of a receiver's buffer: nothing may be lost in our own sockets
 
 
@@ -125,3 +126,4 @@ class Traffic:
                     while True:
                         stream, number = key.fileobj.recv(100).split()  # type: ignore[union-attr]
                         self.streams[int(stream)].seen.add(int(number))
+            time.sleep(GATHER)
