@@ -97,9 +97,9 @@ class Coordinator:
         return self._take()
 
     def awaited(self) -> tuple[str, ...]:
-        """Return whom it waits for now; the record does not know who has voted."""
-        voted = self._yes if self.phase is Phase.PREPARING else ()
-        return tuple(name for name in self._view().awaited() if name not in voted)
+        """Return whom it waits for now; the record does not know who has voted, or is not asked yet."""
+        excused = self._yes if self.phase is Phase.PREPARING else self._last
+        return tuple(name for name in self._view().awaited() if name not in excused)
 
     def give_up(self, peers: Iterable[str], reason: str, now: float) -> list[Output]:
         """Wait no longer for ``peers`` to carry out the decision: they count as answered, and as degraded."""

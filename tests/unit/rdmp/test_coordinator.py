@@ -321,3 +321,16 @@ def test_entries_of_an_aborted_start_stay_until_its_nodes_have_closed_their_conn
         "is given up": lambda: coordinator.give_up(["h1"], "lost", 105.0),
     }[host]()
     assert [type(message) for peer, message in sent(then) if peer == "controller"] == [Abort]
+
+
+def test_a_controller_owes_no_answer_to_an_abort_that_is_kept_from_it() -> None:
+    record = replace(NEW, participants=dict.fromkeys(("controller-2", "h1"), OPERATIONS["a"]))
+    coordinator = machine(record, record.participants)
+    coordinator.begin(100.0)
+    coordinator.written(record, 100.0)
+    coordinator.received("controller-2", Vote("t.1", "yes"), 101.0)
+    coordinator.veto("by order", 101.0)
+    coordinator.written(replace(record, state="aborted"), 102.0)
+    assert coordinator.awaited() == ("h1",), "who is awaited cannot take over from a leader that has died"
+    coordinator.received("h1", Aborted("t.1"), 103.0)
+    assert coordinator.awaited() == ("controller-2",)
