@@ -18,7 +18,7 @@ from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import Builder
 from odyssey.planning.operations import ADD, Draft
-from odyssey.planning.placement import SPREAD, Room, rooms
+from odyssey.planning.placement import SPREAD, Room, kept_places, rooms
 from odyssey.planning.steps import PlanRefused
 
 STOP_SECONDS = 60.0
@@ -33,6 +33,10 @@ class Hypervisors:
         self._snapshot, self._inventory = snapshot, snapshot.inventory
         self._machines = [*snapshot.machines.values(), *snapshot.booting.values()]
         self.rooms = rooms(snapshot) | {name: self._empty(machine) for name, machine in snapshot.booting.items()}
+        for host, awaited in kept_places(snapshot).items():  # or no pool would grow for those who are refused there
+            for network in awaited.values():
+                if host in self.rooms and self.rooms[host].fits(network):
+                    self.rooms[host].take(network.key, network)
         # A name that somebody still remembers would bring the new machine what was the old one's.
         self._taken = {
             *self.rooms, *snapshot.present, *(node.host for node in snapshot.fenced.values()),

@@ -135,7 +135,7 @@ def gathered(snapshot: Snapshot, connected: Container[str]) -> dict[str, str]:
     return found
 
 
-def _awaited(snapshot: Snapshot) -> dict[str, dict[str, Network]]:
+def kept_places(snapshot: Snapshot) -> dict[str, dict[str, Network]]:
     """By host, the wanted nodes that do not exist now and can start only there, at their volumes."""
     found: dict[str, dict[str, Network]] = {}
     for key, state in snapshot.networks.items():
@@ -180,7 +180,7 @@ class Allocator:
         self._taken = set(snapshot.taken_addresses())
         self._pools: dict[str, AddressPool] = {}
         self._rooms = rooms(snapshot)
-        self._awaited = _awaited(snapshot)
+        self._awaited = kept_places(snapshot)
         self._spreads: dict[tuple[str, int], _Spread] = {}  # by network and revision
         self._clusters: dict[tuple[str, str], _Spread] = {}  # by platform and image
         self._left: dict[tuple[str, str], dict[str, Volume]] = {}  # what nodes left, by host and node

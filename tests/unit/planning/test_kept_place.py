@@ -7,9 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from odyssey.planning.goals import FenceGoal, ReleaseGoal, ScaleGoal
+from odyssey.planning.goals import FenceGoal, ReleaseGoal, ScaleGoal, WithdrawGoal
 from odyssey.planning.steps import PlanRefused
 from tests.unit.deciding.cluster import Cluster
+from tests.unit.deciding.pools import INSIDE, cluster_of, hosts_of, pooled, want
 from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, running
 
 
@@ -42,3 +43,13 @@ def test_others_get_the_room_beside_it_and_its_own_once_it_is_not_wanted() -> No
     world.reach(ScaleGoal("shop", "db", 0))
     world.reach(ScaleGoal("shop", "app", 4))
     assert len(world.state.admitted("shop/app")) == 4
+
+
+def test_a_pool_grows_for_a_node_that_may_not_take_the_kept_place() -> None:
+    db = network(2, count=1, stateful={"volume": "/data"}, **INSIDE)
+    cluster = cluster_of(pooled(scale={"min": 1, "max": 3}), app=network(1, count=3, **INSIDE), db=db)
+    cluster.world.reach(WithdrawGoal("shop", "db", ("shop-db-1",), "it starts anew"))
+    cluster.breaks = lambda goal: goal.network == "db"
+    want(cluster, 4)
+    cluster.go(30, 10)
+    assert hosts_of(cluster) == ["h3-vm1"] * 3 + ["h3-vm2"]
