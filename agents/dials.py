@@ -35,15 +35,18 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Waits:
-    """Of one node by target: at how many looks it waited, and when last."""
+    """Of one node by target: at how many looks it waited, and when last. `listed` are the addresses that it knew."""
 
     targets: Mapping[Target, tuple[int, float]] = field(default_factory=dict)
+    listed: frozenset[str] = frozenset()
 
-    def after(self, found: Collection[Target], now: float) -> Waits:
+    def after(self, found: Collection[Target], now: float, listed: frozenset[str] = frozenset()) -> Waits:
         """With one more look. Those that were seen most often stay, then the latest."""
         kept = {target: seen for target, seen in self.targets.items() if now - seen[1] < QUIET_SECONDS}
+        gone = self.listed - listed  # to have waited for a neighbour that hung is not to dial a former one
+        kept = {target: seen for target, seen in kept.items() if target[0] not in gone}
         kept |= {target: (kept.get(target, (0,))[0] + 1, now) for target in found}
-        return Waits(dict(sorted(kept.items(), key=lambda item: (item[1], item[0]), reverse=True)[:TARGETS]))
+        return Waits(dict(sorted(kept.items(), key=lambda item: (item[1], item[0]), reverse=True)[:TARGETS]), listed)
 
     def lasting(self) -> list[Target]:
         """Those that are worth telling."""
@@ -71,7 +74,7 @@ class Dials:
         waits, listens = {}, {}
         for node in filter(None, map(self._table.wanted, self._table.names())):
             (found, ports), key = await self._sockets(node.spec.node), _key(node)
-            waits[key] = self._waits.get(key, Waits()).after(found, asyncio.get_running_loop().time())
+            waits[key] = self._waits.get(key, Waits()).after(found, asyncio.get_running_loop().time(), _listed(node))
             before, looks = self._listens.get(key, (None, 0))
             listens[key] = ports, looks + 1 if ports == before else 1
         self._waits, self._listens = waits, listens
@@ -98,6 +101,12 @@ class Dials:
             if narrow := ports - {port for address, port in sockets if address not in own}:
                 told["ownAddressOnly"] = sorted(narrow)
         return told
+
+
+def _listed(node: Committed) -> frozenset[str]:
+    """The addresses of the nodes that it depends on."""
+    others = (one for needed in node.spec.neighbours.get("dependencies", {}).values() for one in needed["nodes"])
+    return frozenset(one[family] for one in others for family in ("address", "address6") if family in one)
 
 
 def _key(node: Committed) -> tuple[str, ...]:

@@ -64,6 +64,8 @@ def _outdated(sight: Sight, state: Snapshot, network: Network, nodes: list[Json]
         other, theirs = state.network(key), sight.nodes_of(key)
         if other is None or state.rollout(key).moving or all(one["phase"] != ADMITTED for one in theirs):
             continue
+        if state.networks[key].returning:  # it gets its address again, and clients of a cluster rightly wait for it
+            continue
         # Those of a lost host count: everybody has waited for them, and that is remembered for a while.
         taken = {one.get(family) for one in (*theirs, *sight.left_behind) for family in ("address", "address6")}
         taken |= {str(other.service.address), str(other.service.address6)} if other.service else set()

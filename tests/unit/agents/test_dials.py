@@ -11,7 +11,7 @@ import schemas
 from agents.dials import LOOKS, QUIET_SECONDS, TARGETS, Waits
 from agents.driver import NodeError
 from tests.unit.agents import test_participant
-from tests.unit.agents.documents import operation
+from tests.unit.agents.documents import neighbours, operation
 from tests.unit.agents.test_participant import Stage
 
 stage = test_participant.stage
@@ -73,3 +73,24 @@ async def test_ports_that_only_its_own_address_has_are_told(stage: Stage, monkey
         await stage.participant.dials.look()
     schemas.check("agent-observation", seen := await stage.participant.observe())
     assert seen["nodes"]["shop-app-3"]["ownAddressOnly"] == [80]
+
+
+@pytest.mark.parametrize("address", ["10.0.0.2", "fd00::2"])
+async def test_waits_for_a_neighbour_that_hung_do_not_count_once_it_has_gone(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch, address: str
+) -> None:
+    async def told_after(looks: int) -> set[str]:
+        for _ in range(looks):
+            await stage.participant.dials.look()
+        return {one["address"] for one in (await stage.participant.observe())["nodes"]["shop-app-3"]["unanswered"]}
+
+    def file(revision: int, *nodes: object) -> dict[str, object]:
+        db = {"ports": [{"protocol": "tcp", "port": 5432}], "nodes": list(nodes)}
+        return neighbours("shop-app-3", revision) | {"dependencies": {"db": db}}
+
+    monkeypatch.setattr(stage.driver, "unanswered", AsyncMock(return_value=[(address, 5432), ("10.9.0.2", 1)]))
+    await stage.add("t1", neighbours=file(1, {"node": "shop-db-1", "address": "10.0.0.2", "address6": "fd00::2"}))
+    assert address in await told_after(LOOKS)
+    await stage.commit(stage.tx("t2", operation(neighbours={"files": {"shop-app-3": file(2)}})), "neighbours")
+    assert await told_after(1) == {"10.9.0.2"}
+    assert address in await told_after(LOOKS), "it goes on dialling"

@@ -10,6 +10,7 @@ import pytest
 from odyssey.model.dial_alarms import closed_ports
 from odyssey.model.sight import Sight
 from odyssey.model.snapshot import Snapshot
+from odyssey.planning.goals import RetireGoal, WithdrawGoal
 from tests.unit.planning.wishes import apply_platform
 from tests.unit.planning.worlds import Json, network, opening, platform, running, snapshot
 
@@ -136,3 +137,12 @@ def test_a_service_address_that_refuses_all_its_users_is_told(more: Json, own: l
     sight = Sight(0, state.documents(), agents={node.host: {"nodes": nodes} for node in state.nodes.values()})
     found = [one.text.partition(":")[0] for one in closed_ports(sight, state)]
     assert found == ([f"the service address 10.2.0.1 of shop/core refuses {ports}"] if ports else [])
+
+
+def test_a_node_that_comes_back_to_its_volume_is_no_former_one() -> None:
+    db = network(2, count=2, stateful={"volume": "/data"})
+    world = running(platform({"app": network(1, dependsOn={"db": opening(5432)}), "db": db}))
+    address = str(world.state.nodes["shop-db-1"].address)
+    world.reach(WithdrawGoal("shop", "db", ("shop-db-1",), "its host stops"))
+    world.reach(RetireGoal("shop", "db", ("shop-db-1",), "its host stops"))
+    assert not list(closed_ports(dialling(world.state, (address, 5432)), world.state))
