@@ -157,9 +157,9 @@ class _Reserve:
 
 def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequence[Member], terms: Terms) -> list[str]:
     """The nodes without which enough others serve, those first that do not."""
-    serving = [member for member in admitted if member.serves and (member.proven or member.verdict is Kind.LEAVE)]
+    serving = {member for member in admitted if member.serves and (member.proven or member.verdict is Kind.LEAVE)}
     room = len(serving) - (terms.count - terms.unavailable)
-    old = [member for member in leave if member.revision != terms.wanted]
+    old = {member for member in leave if member.revision != terms.wanted}
     # Until the canary is judged so many old ones stay.
     spared = 0 if terms.canary is None else max(0, terms.count - terms.canary)
     names: list[str] = []

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from odyssey.deciding.outlook import NodeSeen, Outlook, Tries
+from odyssey.deciding.outlook import NodeSeen, Outlook, Tries, once_a_look
 from odyssey.model.hosts import DRAINING
 from odyssey.model.platform import Network, Task
 from odyssey.model.revisions import CANARY, RUNNING, UNDOING
@@ -135,6 +135,7 @@ def untold(outlook: Outlook, network: Network, leaving: Iterable[NodeState]) -> 
     return None
 
 
+@once_a_look
 def held_back(outlook: Outlook, network: Network) -> Wait | None:
     """Why no node may be replaced yet; None if they may. Tasks run first, while what is there goes on serving."""
     if (why := awaited(outlook, network) or _misplaced(outlook, network)) is not None:

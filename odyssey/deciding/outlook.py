@@ -3,16 +3,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, wraps
+from typing import Any, TypeVar
 
 from odyssey.deciding.canary import Answers
 from odyssey.deciding.places import Switching
 from odyssey.model.keeping import kept_site
+from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.model.waits import Cause
+
+T = TypeVar("T")
 
 Left = int | str | None
 """What keeps a node that drains: its open connections, or its own words; 0: nothing, None: its host does not answer."""
@@ -110,6 +114,11 @@ class Outlook:
         """By platform, the site of its networks that keep together."""
         return {name: kept_site(self.state, name) for name in self.state.platforms}
 
+    @cached_property
+    def found(self) -> dict[object, Any]:
+        """What `once_a_look` keeps."""
+        return {}
+
     def sees(self, node: NodeState) -> NodeSeen:
         """What is known of a node. However well it is, it serves nobody while its host is cut off."""
         seen = self.seen.get(node.name, _UNSEEN)
@@ -130,3 +139,17 @@ class Outlook:
         """How often nodes of a revision failed, since somebody last decided about the rollout."""
         tries = self.tries.get(f"{key}/{revision}", Tries())
         return tries if tries.at >= self.begun.get(key, 0.0) else Tries()
+
+
+def once_a_look(ask: Callable[[Outlook, Network], T]) -> Callable[[Outlook, Network], T]:
+    """For a question that looks at all nodes of a network, and is asked for each of them."""
+
+    @wraps(ask)
+    def kept(outlook: Outlook, network: Network) -> T:
+        key = ask, id(network)  # its revisions have one name; it is kept too, so that no other one gets its id
+        if key not in outlook.found:
+            outlook.found[key] = ask(outlook, network), network
+        answer: T = outlook.found[key][0]
+        return answer
+
+    return kept

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from odyssey.deciding.needs import DEATHS, FOUND_SECONDS, HELD, ailment, ails, held_back, missing, unaware, untold
-from odyssey.deciding.outlook import Outlook
+from odyssey.deciding.outlook import Outlook, once_a_look
 from odyssey.model.hosts import DRAINING
 from odyssey.model.keeping import site_name, site_text
 from odyssey.model.platform import Network
@@ -51,7 +51,7 @@ def verdict(outlook: Outlook, node: NodeState) -> Verdict:
     trouble = ailment(seen, network) if network is not None else None
     if trouble is not None and network is not None:
         excuse = f"its data is on {node.host}" if network.stateful else common_cause(outlook, network)
-        excuse = excuse or last_one(outlook, node)
+        excuse = excuse or last_one(outlook, network)
         if excuse is None:
             return Verdict(Kind.LEAVE if _may_recover(outlook, node, network) else Kind.GONE, trouble)
         trouble = f"{trouble}; but {excuse}"
@@ -122,27 +122,34 @@ def spared(outlook: Outlook, network: Network, kept: Sequence[str]) -> set[str]:
     return {node.name for node in nodes[: network.update.surge] if needed_here(outlook, node) is not None}
 
 
+@once_a_look
+def _admitted(outlook: Outlook, network: Network) -> tuple[NodeState, ...]:
+    return outlook.state.admitted(network.key)
+
+
 def _may_recover(outlook: Outlook, node: NodeState, network: Network) -> bool:
     """Whether an only node that is ill stays while another one starts: nothing shows that the cause is its own.
 
     Not once a start has failed or was refused, for the ill one may hold the room or a lock.
     """
     state, rollout = outlook.state, outlook.state.rollout(node.key)
-    if state.admitted(node.key) != (node,) or network.update.unavailable >= state.networks[node.key].count:
+    if _admitted(outlook, network) != (node,) or network.update.unavailable >= state.networks[node.key].count:
         return False
     if rollout.active or held_back(outlook, network) is not None:
         return False
     return not outlook.tried(node.key, rollout.wanted).count and f"{node.key}/{rollout.wanted}" not in outlook.refused
 
 
-def last_one(outlook: Outlook, node: NodeState) -> str | None:
+@once_a_look
+def last_one(outlook: Outlook, network: Network) -> str | None:
     """Why an ill node is better than none: no other one serves, and none may be started in its place."""
-    if any(not ails(outlook, other) for other in outlook.state.admitted(node.key) if other != node):
+    if not all(ails(outlook, node) for node in outlook.state.admitted(network.key)):
         return None
-    tried = outlook.tried(node.key, outlook.state.rollout(node.key).safe)
+    tried = outlook.tried(network.key, outlook.state.rollout(network.key).safe)
     return f"no other one serves, and {tried.count} nodes in a row failed" if tried.count >= HELD else None
 
 
+@once_a_look
 def common_cause(outlook: Outlook, network: Network) -> str | None:
     """Why the trouble of a network's nodes is likely none of their own, so that others would have it too."""
     if (most := _most_ill(outlook, network)) is not None:
@@ -170,13 +177,13 @@ def outages(outlook: Outlook) -> dict[str, float]:
 def _most_ill(outlook: Outlook, network: Network) -> str | None:
     """How many nodes of a network are ill, if that is most of them."""
     nodes = outlook.state.admitted(network.key)
-    sick = [node for node in nodes if ails(outlook, node)]
+    sick = {node for node in nodes if ails(outlook, node)}
     # Their checks are not in step: when the first has failed often enough, the others have only begun to.
     if all(outlook.sees(node).failures <= network.health["failures"] + LAG for node in sick):
-        sick = [node for node in nodes if node in sick or outlook.sees(node).failures]
+        sick |= {node for node in nodes if outlook.sees(node).failures}
     # Nor are their ends.
     if (most := max((outlook.sees(node).deaths for node in sick), default=0)) >= DEATHS:
-        sick = [node for node in nodes if node in sick or 2 * outlook.sees(node).deaths > most]
+        sick |= {node for node in nodes if 2 * outlook.sees(node).deaths > most}
     if len(sick) > 1 and 2 * len(sick) > len(nodes):
         return f"{len(sick)} of {len(nodes)} nodes of {network.key} are ill at once"
     return None
