@@ -23,6 +23,8 @@ _MAIL = (25, 465, 587)
 _PLACE = r"(?:[a-z0-9-]+\.)+[a-z]{2,}|\d{1,3}(?:\.\d{1,3}){3}"
 _OUTSIDE = re.compile(rf"(?:(\w+)://(?:[^\s/@]*@)?|(?<![\w.@/-]))({_PLACE})(?::(\d{{2,5}}))?(?![\w.-])")
 _NO_LOGIN = "(?<!-U )(?i:(?<!user=)(?<!username=)(?<!id=)(?<!password=)(?<!pwd=)(?<!dbname=)(?<!database=))"
+_LOGIN = r"(?!(?::\d+)?(?:[,;?]\w+=|,\d+@))[^/\s]*@"
+"""What follows a user or password. Not the @ of a later option, nor of Kafka's next voter: ``1@a:9093,2@b:9093``."""
 _PLACED = re.compile(r"HOST|SERVER|ADDR|UR[LI]$|ENDPOINT|NODES?$|SEEDS?$", re.IGNORECASE)
 """Variables that say where something is, and not what."""
 _TOOL = re.compile(r"(.*/)?((ba|da|a)?sh|sleep|tail|crond?|.*\.sh)")
@@ -112,7 +114,7 @@ def renamed(draft: Draft, others: Iterable[Draft]) -> None:
 
 def _rename(draft: Draft, name: str, other: Draft) -> None:
     # Not the scheme, user, password or path of a URL or a connection string, which often are called so too.
-    word = re.compile(rf"{_NO_LOGIN}(?<![\w.-])(?<![\w)]/){re.escape(name)}(?![\w-]|\.\w|://|[^/\s]*@)")
+    word = re.compile(rf"{_NO_LOGIN}(?<![\w.-])(?<![\w)]/){re.escape(name)}(?![\w-]|\.\w|://|{_LOGIN})")
     text = f"{name} is called {other.network} here"
     for variable, value in draft.document.get("environment", {}).items():
         if not any(mentions(draft, [name], variable)) or not word.search(value):

@@ -384,3 +384,9 @@ def test_a_database_that_is_called_like_a_container_is_not_renamed_nor_said_to_b
     )
     assert networks(text)["app"]["environment"] == {"DSN": value}
     assert not [note for note in made(text).report.notes if "is called app" in note.text]
+
+
+@pytest.mark.parametrize("value", ["1@my_db:9093,2@b:9093", "Host=my_db;Password=p@ss", "my_db:6379,password=p@ss"])
+def test_a_host_is_no_login_for_an_at_sign_in_a_later_part(value: str) -> None:
+    text = f"services: {{app: {{image: a, environment: {{TO: '{value}'}}}}, db: {{image: b, container_name: my_db}}}}"
+    assert networks(text)["app"]["environment"] == {"TO": value.replace("my_db", "db")}
