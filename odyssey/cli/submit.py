@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import math
 import re
 import sys
@@ -207,7 +206,7 @@ def _call(app: App, method: str, params: Mapping[str, Any], progress: Progress) 
                 if error.exit_code != Exit.REFUSED or math.isinf(session.since_reconnect()):
                     raise
                 if session.since_reconnect() > RETURN_TIME:
-                    _tell_kept(session, params.get("call", params)["id"], error)
+                    _tell_kept(session, params.get("call", params), error)
                     raise
                 progress.update(
                     {"kind": "message", "text": f"{error.message}; hosts may not be back yet, trying again"}
@@ -215,12 +214,19 @@ def _call(app: App, method: str, params: Mapping[str, Any], progress: Progress) 
                 time.sleep(RETURN_PAUSE)
 
 
-def _tell_kept(session: Session, call: str, refusal: Failure) -> None:
+def _tell_kept(session: Session, request: Mapping[str, Any], refusal: Failure) -> None:
     """Make a failure of a refusal that met only the rest of a call, which the odysseyd before had begun."""
-    with contextlib.suppress(Failure):  # a call that was not begun is unknown
-        if kept := _committed(session.call("call.show", {"id": call}, timeout=SHOW_TIMEOUT)):
-            refusal.exit_code = int(Exit.FAILED)  # type: ignore[misc]  # click reads it from the instance
-            refusal.advice = f"Committed and kept: {', '.join(kept)}."
+    if request["options"]["dryRun"] or getattr(refusal.__cause__, "code", None) == "call_id_reused":
+        return  # what is stored under the id is not of this command
+    try:
+        if not (kept := _committed(session.call("call.show", {"id": request["id"]}, timeout=SHOW_TIMEOUT))):
+            return
+        refusal.advice = f"Committed and kept: {', '.join(kept)}."
+    except Failure as error:
+        if error.exit_code == Exit.REFUSED:  # a call that was not begun is unknown
+            return
+        refusal.advice = f"Whether a part was done before is not known: {error.message}"
+    refusal.exit_code = int(Exit.FAILED)  # type: ignore[misc]  # click reads it from the instance
 
 
 def exit_code(answer: Mapping[str, Any]) -> Exit:

@@ -467,6 +467,28 @@ def test_a_call_that_was_begun_before_a_restart_does_not_end_as_if_nothing_was_d
     assert ctl("network", "scale", "shop/app", "3").exit_code == 3, "this one was refused from the beginning"
 
 
+@pytest.mark.parametrize(
+    ("refusal", "shown", "more", "code"),
+    [("call_id_reused", "", (), 3), ("refused", "", ("--dry-run",), 3), ("refused", "store_failed", (), 4)],
+)
+def test_a_refusal_after_a_restart_claims_only_what_is_known_of_this_call(
+    ctl: Ctl, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, refusal: str, shown: str, more: tuple[str], code: int
+) -> None:
+    def restarting(_: Call) -> dict[str, Any]:
+        raise Hangup if len(service_calls(daemon)) == 1 else RpcFault(refusal, "it is refused")
+
+    def show(_: Call) -> dict[str, Any]:
+        if shown:
+            raise RpcFault(shown, "the store is away")
+        return DONE
+
+    daemon.answers |= {"service.call": restarting, "call.show": show}
+    monkeypatch.setattr(submit, "RETURN_TIME", -1.0)
+    result = ctl("network", "scale", "shop/app", "3", "--id", "old", *more)
+    assert "it is refused" in result.stderr and "Committed and kept" not in result.stderr
+    assert result.exit_code == code
+
+
 def test_a_daemon_that_does_not_come_back_is_given_up(ctl: Ctl, daemon: FakeDaemon) -> None:
     def gone(_: Call) -> None:
         daemon.path.unlink()
