@@ -287,7 +287,7 @@ def _healed(sight: Sight, node: Json, *, runs: bool) -> str:
     if not runs:
         return f"{look}; its agent goes on trying"
     if sight.hung:  # and takes the packets of programs that are well
-        command = fabric_alarms.way_out(sight, sight.hung[0]) or "look there first"
+        command = fabric_alarms.way_out(sight, sight.hung[0], discreet=True) or "look there first"
         return f"the cause is likely {named(sight.hung)}, which may hang: {command}; else {look}"
     look += f"; if it hangs, on {host}: docker restart {name}"
     if (needs := sight.needs.get(_key(node))) and not _serves(sight, _key(node)):

@@ -125,13 +125,16 @@ def _away(sight: Sight, name: str) -> Alarm:
     return Alarm(severity, f"switch/{name}", text, remedy, affects=tuple(ends))
 
 
-def way_out(sight: Sight, name: str) -> str:
-    """The command that takes a switch out of use that is away; empty where it would be refused, or leave none."""
+def way_out(sight: Sight, name: str, *, discreet: bool = False) -> str:
+    """The command that takes a switch out of use that is away; empty where it would be refused, or leave none.
+
+    `discreet` is for a text that a confined role may read.
+    """
     if sight.away != [name] or len(sight.switches) < 2:
         return ""
     # It may still forward for them, and --force skips the refusal that would name them.
     alone = sight.hanging_on.get(name)
-    cost = f" (that leaves {named(alone)} without a switch)" if alone else ""
+    cost = f"; that leaves {'hosts or borders' if discreet else named(alone)} without a switch" if alone else ""
     return f"odysseyctl switch maintenance {name} on --force{cost}"
 
 

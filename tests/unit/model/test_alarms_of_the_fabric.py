@@ -42,7 +42,7 @@ def test_a_switch_that_is_off_and_blocks_every_change_is_critical_and_told_with_
 def test_the_way_out_tells_who_hangs_on_that_switch_alone() -> None:
     seen = sight(fabric=samples.report(away=("sw1",)))
     del seen.inventory["hosts"]["h3"]["attachments"][1]
-    assert one(seen).remedy.endswith("sw1 on --force (that leaves the border edge, h3 without a switch)")
+    assert one(seen).remedy.endswith("sw1 on --force; that leaves the border edge, h3 without a switch")
 
 
 def test_a_switch_that_was_refused_is_told_with_the_reason_and_does_not_hang() -> None:
@@ -67,6 +67,7 @@ def test_a_switch_that_hangs_is_named_as_the_cause_of_nodes_that_do_not_serve() 
     switch, node = alarms_of(sight(agents={**sight().agents, "h1": told}, fabric=shut))
     assert switch.text.startswith("sw1 is not connected to the controller, though its cables have a carrier: it ")
     assert node.remedy.startswith("the cause is likely sw1, which may hang: odysseyctl switch maintenance sw1 on ")
+    assert "edge" not in node.remedy and "without a switch" in node.remedy, "a confined role reads it too"
     assert "restart" not in node.remedy
 
 
