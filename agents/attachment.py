@@ -77,7 +77,7 @@ DEVICE = "fab"
 # are bits: 8 octets of ICMP, then the quoted header up to its protocol (RFC 791, 3.1; RFC 8200, 3).
 # Linux also hands UDP from an IPv4-mapped address to programs, which take it for IPv4 and answer so (RFC 4942, 2.2).
 _ARRIVES = f'add rule inet odyssey_icmp input iifname "{DEVICE}*"'
-ICMP_FILTER = f"""
+INPUT_FILTER = f"""
     add table inet odyssey_icmp
     add chain inet odyssey_icmp input {{ type filter hook input priority filter; }}
     flush chain inet odyssey_icmp input

@@ -82,9 +82,9 @@ class Network:
         lines = plan.address_commands(plan.addresses(attachment))
         await self._build(attachment, standing, namespace, nics, lines, plan.usable(attachment, nics))
 
-    async def filter_icmp(self, namespace: Namespace) -> None:
+    async def filter_input(self, namespace: Namespace) -> None:
         """Keep from a node errors that narrow its paths, mapped senders and false answers. Raises NetworkError."""
-        await run_program(["nft", "--file", "-"], plan.ICMP_FILTER, namespace)
+        await run_program(["nft", "--file", "-"], plan.INPUT_FILTER, namespace)
 
     async def detach(self, namespace: Namespace) -> None:
         """Remove the NICs of a node that is going, so that its MAC is free at once. Raises NetworkError.

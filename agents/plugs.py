@@ -120,7 +120,7 @@ class Plugs:
             await self._leave(plug, namespace)
             plug.namespace = namespace.copy()
             try:
-                await self._network.filter_icmp(namespace)
+                await self._network.filter_input(namespace)
             except NetworkError as error:  # it serves all the same
                 _log.warning("the node at %s believes forged ICMP errors: %s", plug.attachment.address, error)
 

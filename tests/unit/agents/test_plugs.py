@@ -70,7 +70,7 @@ class FakeNetwork(Network):
         self.stood.append(standing)
         return ()
 
-    async def filter_icmp(self, namespace: Namespace) -> None:
+    async def filter_input(self, namespace: Namespace) -> None:
         self.filtered += 1
         if self.fails:
             raise NetworkError("nft is missing")

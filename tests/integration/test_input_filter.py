@@ -51,7 +51,7 @@ async def test_only_an_error_that_quotes_tcp_arrives(node: Namespace, address: s
             return raw.recv(200)
 
     for _ in range(2):  # as after a restart of the agent
-        await Network("test").filter_icmp(node)
+        await Network("test").filter_input(node)
     assert (await node.run(first)).endswith(too_big(address, socket.IPPROTO_TCP)[4:])
     assert (await run_program(["nft", "list", "ruleset"], None, node)).count("drop") == 4
 
@@ -71,7 +71,7 @@ async def test_no_datagram_of_ipv6_poses_as_one_of_ipv4(node: Namespace) -> None
                 raw.sendto(header + ends + udp + checksum.to_bytes(2), ("::1", 0))
             return str(server.recvfrom(1)[1][0])
 
-    await Network("test").filter_icmp(node)
+    await Network("test").filter_input(node)
     assert await node.run(first) == "2001:db8::1"
 
 
@@ -91,5 +91,5 @@ async def test_what_may_only_answer_opens_no_connection(node: Namespace) -> None
                 switch.sendto(frame + header + struct.pack("!HH8xBB6x", 443, port, 0x50, flags), ("switch", 0))
             return {int.from_bytes(raw.recv(100)[22:24]) for _ in range(2)}
 
-    await Network("test").filter_icmp(node)
+    await Network("test").filter_input(node)
     assert await node.run(arriving) == {1, 2}
