@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
 """The macvtaps by which machines hang on the hypervisor's NICs. What acts raises MachineError.
 
-In the mode `source` a macvtap gets every frame that comes from the fabric's MAC, whichever node it is for, and sends
+In the mode `source` a macvtap gets every frame that comes from the fabric's MACs, whichever node it is for, and sends
 all to the switch. In the other modes the nodes in a machine get nothing, or a machine takes a whole NIC.
 """
 
@@ -19,6 +19,7 @@ from agents.libvirt.domain import Identity, Spec
 from agents.libvirt.programs import run
 from agents.network import IP_TIMEOUT
 from agents.nics import NOTICE_SIZE, READ_LIMIT, RTMGRP_LINK
+from schemas import ONLY_ANSWERS
 
 # libvirt opens /dev/tap<index>, and /dev is the same for all network namespaces; the kernel counts from 1 in each.
 FIRST_INDEX = 1 << 29
@@ -50,6 +51,7 @@ async def make(who: Identity, spec: Spec, number: int) -> None:
         f"link add link {nic} name {tap} index {index} address {who.mac(number)} mtu {spec.mtu}"
         " type macvtap mode source",
         f"link set dev {tap} type macvtap macaddr add {spec.fabric_mac}",
+        f"link set dev {tap} type macvtap macaddr add {ONLY_ANSWERS.to_bytes(6).hex(':')}",
     )
     # The hypervisor's own kernel has nothing to say here.
     with contextlib.suppress(FileNotFoundError), open(f"/proc/sys/net/ipv6/conf/{tap}/disable_ipv6", "wb") as switch:
