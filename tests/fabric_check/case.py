@@ -14,6 +14,7 @@ from controller.compile.evaluate import EvaluationError, Fabric
 from controller.entries.flows import FlowEntry, TableSet
 from controller.intent.fabric import Document, Intent, Inventory, SwitchPort
 from controller.intent.topology import Topology
+from controller.openflow.oxm import decode_fields, encode_fields
 from controller.profiles import PROFILES
 from tests.fabric_check.cases import Shape, documents
 from tests.fabric_check.openvswitch import OpenVSwitch
@@ -140,6 +141,13 @@ class Case:
         for switch, tables in (self.tables or self.compilation.tables).items():
             for one, other in overlapping(tables):
                 yield Mismatch(self.seed, "evaluator", f"{switch}: {one}", f"overlaps {other}")
+
+    def misread(self) -> Iterator[Mismatch]:
+        """Yield the entries that are never found on their switch, although they do the right thing to every packet."""
+        for switch, tables in self.fabric.tables.items():
+            for one in tables:
+                if (read := decode_fields(encode_fields(one.match))) != one.match:
+                    yield Mismatch(self.seed, "the wire", f"{switch}: {one}", f"is read back as {read}")
 
     def mismatches(self, shots: Iterable[Shot]) -> Iterator[Mismatch]:
         """Run packets through the evaluator."""

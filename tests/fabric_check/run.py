@@ -100,6 +100,7 @@ def _of(case: Case, effort: Effort, switches: OpenVSwitch | None, report: Report
     report.delivered += sum(bool(verdict.receivers) for verdict in verdicts)
     report.by_verdict.update(verdict.why for verdict in verdicts)
     yield from case.overlaps()
+    yield from case.misread()
     yield from case.mismatches(shots)
     if effort.failures:
         failures = Failures(case)
