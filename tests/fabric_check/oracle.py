@@ -297,7 +297,7 @@ class Oracle:
             return False
         if sender.group in self.inventory.borders:
             return not (wish.asks and node.phase.serves)
-        return not self._between[sender.group, node.network]
+        return all(port.protocol != "tcp" for one in self._between[sender.group, node.network] for port in one.services)
 
     def _answered(self, packet: Packet, sender: _Sender, family: Family, can: Capabilities) -> Packet:
         """A datagram that answers those who ask a service comes from its address, whatever the server is bound to."""

@@ -97,11 +97,11 @@ class FabricView:
     def guarded(self) -> frozenset[str]:
         """The keys of the policies whose TCP returns come from ``ONLY_ANSWERS``, so that nodes drop a SYN among them.
 
-        Not of networks that call each other: their returns stand above, and also take what the other policy opens.
+        Not of networks that call each other by TCP: their returns stand above, and also take what the other opens.
         None beside Open vSwitch, which tells walks by the source MAC.
         """
         policies = [one for one in self.intent.policies.values() if self.ways.plain and not one.from_border]
-        calls = {(one.source, one.target) for one in policies}
+        calls = {(one.source, one.target) for one in policies for port in one.services if port.protocol == "tcp"}
         return frozenset(one.key for one in policies if (one.target, one.source) not in calls)
 
     @cached_property

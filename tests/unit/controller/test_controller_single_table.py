@@ -181,6 +181,17 @@ def test_a_node_is_told_what_may_only_answer(
     assert one.packet["eth_src"] == (ONLY_ANSWERS if only_answers else intent.inventory.mac)
 
 
+@pytest.mark.parametrize("protocol", ["tcp", "udp"])
+def test_only_who_may_call_back_by_tcp_opens_a_connection_from_its_port(protocol: str) -> None:
+    back = {"from": "shop/db", "to": "shop/app", "ports": [{"protocol": protocol, "port": 8125}]}
+    compilation = samples.compiled(shop() | {"policy/shop/db/app": back})
+    intent = compilation.intent
+    assert intent.inventory is not None
+    packet = single_tables.packet(intent, "shop-db-1", "shop-app-1", **samples.syn(5432, 8125))
+    [one] = Fabric.of(compilation.tables, intent.inventory).trace(packet, SwitchPort("sw2", 3)).deliveries
+    assert (one.packet["eth_src"] == ONLY_ANSWERS) == (protocol == "udp")
+
+
 @pytest.mark.parametrize("other", ["nexus9000", "openvswitch"])
 def test_the_plan_tells_where_a_reach_opens_all_ports(other: str) -> None:
     documents = shop() | reaching("shop/db")
