@@ -122,7 +122,7 @@ class Plugs:
             try:
                 await self._network.filter_input(namespace)
             except NetworkError as error:  # it serves all the same
-                _log.warning("the node at %s believes forged ICMP errors: %s", plug.attachment.address, error)
+                _log.warning("node %s believes forged ICMP errors and answers: %s", plug.attachment.address, error)
 
     async def _leave(self, plug: _Plug, cleared: Namespace | None) -> None:
         """Let go of the namespace that is held; its NICs go too, unless it is the one that is `cleared` already."""

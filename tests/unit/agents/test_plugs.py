@@ -186,4 +186,4 @@ async def test_each_namespace_gets_the_filter_once_and_serves_without_it(
     assert network.filtered == 1
     network.fails = True
     await made.attach("a-b-2", PLAIN, True, HOLDER, here, {})
-    assert network.said == ["attach"] and "believes forged ICMP errors: nft is missing" in caplog.text
+    assert network.said == ["attach"] and "believes forged ICMP errors and answers: nft is missing" in caplog.text
