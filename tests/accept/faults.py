@@ -8,6 +8,7 @@ import signal
 import subprocess
 from abc import ABC, abstractmethod
 from datetime import datetime
+from typing import ClassVar
 
 from agents.beacon import MISS_SECONDS
 from lab import Lab, netns, processes, topology
@@ -25,6 +26,10 @@ TRIAL = 20.0
 """Seconds for which a port stays shut that has failed its first trial."""
 REPAIR = 15.0
 """Seconds until no switch leads to a node any more that is dead or hangs, and another one serves."""
+REROUTE = 3.0
+"""Seconds until the controller has written the ways around a port into switches with one table."""
+MOVE = 1.0
+"""Seconds of requests that may be lost there while a pin moves."""
 _READY = re.compile(r"^(\S+ \S+) INFO odyssey\S+: (?:.* is )?ready\b", re.MULTILINE)
 
 
@@ -262,14 +267,18 @@ class NicFiltered(CableDeaf):
     """A NIC of a host drops the IP packets that arrive, and nothing else."""
 
     hidden = CableDeaf.hidden + MISS_SECONDS + INTERVAL
+    _FILTERS: ClassVar = {"1": "ip", "2": "802.1Q"}  # ahead of that of tests/accept/tagging
 
     def __init__(self, lab: Lab, host: str, number: int) -> None:
         super().__init__(lab, host, number, from_host=True)
         self.name = f"{host} eth{number}"
 
     def strike(self) -> None:
-        self._tc("qdisc", "add", "clsact")
-        self._tc("filter", "add", "ingress", "protocol", "ip", "bpf", "da", "bytecode", "1,6 0 0 2")  # TC_ACT_SHOT
+        self._tc("qdisc", "replace", "clsact")
+        for pref, protocol in self._FILTERS.items():
+            drop = ("bpf", "da", "bytecode", "1,6 0 0 2")  # TC_ACT_SHOT
+            self._tc("filter", "add", "ingress", "pref", pref, "protocol", protocol, *drop)
 
     def heal(self) -> None:
-        self._tc("qdisc", "del", "clsact")
+        for pref in self._FILTERS:
+            self._tc("filter", "del", "ingress", "pref", pref)

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import tempfile
 import time
 from collections.abc import Awaitable, Callable
@@ -19,14 +18,12 @@ from lab.demo.world import until
 from lab.shell import run
 from lab.topology import MAIL_SERVER
 from tests.accept import tagging
-from tests.accept.faults import REPAIR, CablePulled, Fault, HostOff, SwitchOff
+from tests.accept.faults import MOVE, REPAIR, REROUTE, CablePulled, Fault, HostOff, SwitchOff
 from tests.accept.scenario import Note, Options, Report, Scenario
 from tests.accept.shop import URL, Shop, document
 
 RATE = 20.0  # requests a second, each on a new connection
 DATABASE = "172.16.30.1"
-MOVE = 1.0  # s of requests that may be lost while a pin moves
-REROUTE = 3.0  # s until the controller has written the ways around a port, and back
 WELL = 180.0  # s until no alarm is left
 
 
@@ -43,10 +40,8 @@ class SingleTable(Scenario):
     async def run(self, lab: Lab, options: Options, note: Note) -> Report:
         measured: dict[str, Any] = {}
         with tempfile.TemporaryDirectory(prefix="accept-") as folder:
-            shop, file = Shop(lab, Path(folder)), Path(folder, "inventory.json")
-            file.write_text(json.dumps(tagging.inventory(*self.profiles)), encoding="utf-8")
-            await shop.world.settled()
-            await shop.world.ctl("inventory", "apply", str(file))
+            shop = Shop(lab, Path(folder))
+            await tagging.apply(shop.world, self.profiles, Path(folder))
             await shop.apply(document(db={"service": {"address": DATABASE}}))
             await _check_paths(shop)
             for name, (step, seconds) in (await _steps(shop)).items():

@@ -16,20 +16,22 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, nullcontext, suppress
 from dataclasses import dataclass
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from controller.cables.closing import LAST_PAUSE
 from lab import Lab
-from lab.demo.load import Load
+from lab.demo.load import Load, Lost
 from lab.demo.observe import WORKLOAD, ObserveError
 from lab.demo.world import CTL_TIMEOUT, CtlResult, World, WorldError, until
 from rdmp.rpc import RpcError
-from tests.accept import faults
+from tests.accept import faults, tagging
 from tests.accept.faults import CARRIER, Fault, HostOff, SwitchOff
 from tests.accept.outages import Outage, covered, found, unexplained
 from tests.accept.scenario import Note, Options, Report, Scenario
+from tests.accept.scenarios.scaling import events
 from tests.e2e.cases.images import load_images
 from tests.e2e.cases.platforms import Document, network, platform, ports
 
@@ -56,7 +58,8 @@ def document(*, count: int, extra: bool) -> Document:
     )  # fmt: skip
     asking = network(81, scale={"min": CLIENTS, "max": CLIENTS}, dependsOn={"web": ports(8080)})
     more = {"extra": network(82, dependsOn={"web": ports(8080)})} if extra else {}
-    return platform("turmoil", web=serving, client=asking, **more)
+    networks = {"web": serving, "client": asking, **more}
+    return platform("turmoil", **{name: one | {"vlan": tagging.vlan(one["subnet"])} for name, one in networks.items()})
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +81,33 @@ class Turmoil(Scenario):
     async def run(self, lab: Lab, options: Options, note: Note) -> Report:
         with tempfile.TemporaryDirectory(prefix="accept-") as folder:
             await asyncio.to_thread(load_images, lab, Path(folder))
-            return await _Run(lab, options, note, Path(folder)).go()
+            return await self._go(lab, options, note, Path(folder))
+
+    async def _go(self, lab: Lab, options: Options, note: Note, folder: Path) -> Report:
+        return await _Run(lab, options, note, folder).go()
+
+
+class SingleTableTurmoil(Turmoil):
+    """The same behind the entries of a Nexus and of an Allied Telesis."""
+
+    name = "single-table-3"
+    title = "turmoil behind switches with one table"
+    profiles = ("nexus9000", "alliedtelesis")
+
+    def prepare(self, lab: Lab, options: Options) -> None:
+        tagging.tag(lab)
+
+    async def _go(self, lab: Lab, options: Options, note: Note, folder: Path) -> Report:
+        await tagging.apply(World(lab, document(count=2, extra=False)), self.profiles, folder)
+        return await _SingleTableRun(lab, options, note, folder).go()
+
+
+class MixedTurmoil(SingleTableTurmoil):
+    """Each host hangs on both kinds."""
+
+    name = "single-table-4"
+    title = "turmoil with one such switch beside an Open vSwitch"
+    profiles = ("alliedtelesis", "openvswitch")
 
 
 class _Run:
@@ -116,19 +145,7 @@ class _Run:
             await self._recovered("at the end")
             counts = {name: await load.finish() for name, load in loads.items()}
             lost = {name: load.lost for name, load in loads.items()}
-        for fault, struck, started in self._killed:
-            self._away[fault.name].append((struck, fault.ready(started) + fault.back))
-        outages = [*self._outages(), *self._returns(frozenset(name for name in lost if "kept" in name) - EDGE)]
-        for name, items in lost.items():
-            bad = unexplained(name, items, outages)
-            told = [f"{name} lost a request at {one.begun - begun:.1f} s: {one.error}" for one in bad[:SHOWN]]
-            self._violations += told + ([f"{name} lost {len(bad)} requests in all"] if len(bad) > SHOWN else [])
-        resets = [(name, one) for name, items in lost.items() for one in items if one.error.startswith(RESET)]
-        for name, one in resets:
-            reasons = "; ".join(outage.reason for outage in outages if outage.explains(name, one))
-            self._note(f"{one.begun - begun:.1f} to {one.ended - begun:.1f} s: {name} was reset: {reasons}")
-        if (kept := sum("kept" in name for name, _ in resets)) > 2 + RESETS_A_MINUTE * self._options.minutes:
-            self._violations.append(f"{kept} kept connections were reset: do switches get their copies?")
+        resets = self._judge(lost, await self._moves())
         await self._world.settled()  # a host that has just booted is yet to connect, and then to stop its old nodes
         await self._apply(count=2, extra=False)
         await self._world.settled()
@@ -138,12 +155,35 @@ class _Run:
             "seed": self._options.seed,
             "seconds": round(time.time() - begun),
             "sent": sum(one.sent for one in counts.values()),
-            "lost through what was broken": sum(map(len, lost.values())),
-            "of them reset": len(resets),
+            "lost": sum(map(len, lost.values())),
+            "of them reset": resets,
             "faults": dict(sorted(self._struck.items())),
             "commands": dict(sorted(self._ended.items())),
         }
         return Report(measured, tuple(self._violations))
+
+    def _judge(self, lost: dict[str, list[Lost]], moves: list[Outage]) -> int:
+        """Note as violations the lost requests that nothing explains; returns how many of all were reset."""
+        for fault, struck, started in self._killed:
+            self._away[fault.name].append((struck, fault.ready(started) + fault.back))
+        begun = self._begun
+        outages = [*self._outages(), *self._returns(frozenset(name for name in lost if "kept" in name) - EDGE), *moves]
+        for name, items in lost.items():
+            bad = unexplained(name, items, outages)
+            told = [f"{name} lost a request at {one.begun - begun:.1f} s: {one.error}" for one in bad[:SHOWN]]
+            self._violations += told + ([f"{name} lost {len(bad)} requests in all"] if len(bad) > SHOWN else [])
+        resets = [(name, one) for name, items in lost.items() for one in items if one.error.startswith(RESET)]
+        for name, one in resets:
+            reasons = "; ".join(outage.reason for outage in outages if outage.explains(name, one))
+            self._note(f"{one.begun - begun:.1f} to {one.ended - begun:.1f} s: {name} was reset: {reasons}")
+        kept = sum(len(unexplained(name, [one], moves)) for name, one in resets if "kept" in name)
+        if kept > 2 + RESETS_A_MINUTE * self._options.minutes:
+            self._violations.append(f"{kept} kept connections were reset: do switches get their copies?")
+        return len(resets)
+
+    async def _moves(self) -> list[Outage]:
+        """When connections may be reset although nothing is broken: never, where switches remember them."""
+        return []
 
     async def _loads(self) -> dict[str, Load]:
         url = f"http://{SERVICE}:8080/"
@@ -260,7 +300,7 @@ class _Run:
         await asyncio.sleep(self._chance.uniform(1.0, 10.0) + fault.hidden)
         mended = time.time()
         self._note(f"{struck - self._begun:.1f} to {mended - self._begun:.1f} s: {fault}")
-        await asyncio.to_thread(fault.heal)
+        await asyncio.to_thread(self._heal, fault)
         if isinstance(fault, SwitchOff):
             await self._filled(fault)
         self._open.discard(str(fault))
@@ -271,6 +311,9 @@ class _Run:
             self._away.setdefault(fault.silences, []).append((struck, time.time() + fault.back))
         if isinstance(fault, faults.DaemonKilled):
             self._killed.append((fault, struck, mended))
+
+    def _heal(self, fault: Fault) -> None:
+        fault.heal()
 
     def _outages(self) -> Iterator[Outage]:
         """What explains lost requests: faults until they could be found, and switches that come back empty.
@@ -334,6 +377,31 @@ class _Run:
         """Seconds since then in which the controller or an agent was killed or starting."""
         needed = (one for one in self._killed if one[0].name.startswith(("controller", "agent-")))
         return covered(((struck, fault.ready(started) + fault.back) for fault, struck, started in needed), since)
+
+
+class _SingleTableRun(_Run):
+    """Allows what docs/fabric.md calls weaker: ways change only with a controller, and connections move with pins."""
+
+    async def _draw(self, costly: bool) -> Fault:
+        fault = await super()._draw(costly)
+        if isinstance(fault, faults.CablePulled | SwitchOff):
+            fault.hidden, fault.finders = faults.REROUTE, frozenset({"controller"})
+        return fault
+
+    def _heal(self, fault: Fault) -> None:
+        fault.heal()
+        if isinstance(fault, HostOff):
+            tagging.tag(self._lab)
+
+    async def _moves(self) -> list[Outage]:
+        told = await events(self._world, "node.withdrawn", "node.fenced", "tx.finished")
+        timed = [(one["data"], datetime.fromisoformat(one["time"]).timestamp()) for one in told]
+        finished = {data["tx"]: when for data, when in timed}
+        return [
+            Outage(f"{data['node']} loses its pins", when, finished[data["tx"]] + faults.MOVE, None, RESET)
+            for data, when in timed
+            if data.get("node", "").startswith(f"{self._world.platform}-web-")
+        ]
 
 
 def _at_bound(result: CtlResult) -> bool:

@@ -8,10 +8,12 @@ what arrives in another VLAN than that of its receiver. A network of 172.16.N.0/
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from lab import Lab, netns, topology
+from lab.demo.world import World
 from lab.lab import INVENTORY
 from lab.shell import run
 
@@ -19,8 +21,13 @@ HERE = Path(__file__).parent
 BORDER_VLAN = 99
 
 
-def inventory(*profiles: str) -> dict[str, Any]:
-    """That of the lab with these profiles for its switches, and tags on all cables."""
+def vlan(subnet: str) -> int:
+    """The one that tags.c gives to the nodes of a subnet."""
+    return 100 + int(subnet.split(".")[2])
+
+
+async def apply(world: World, profiles: Sequence[str], folder: Path) -> None:
+    """Apply the lab's inventory with these profiles for its switches, and tags on all cables."""
     document: dict[str, Any] = json.loads(INVENTORY.read_text(encoding="utf-8"))
     for switch, profile in zip(document["fabric"]["switches"].values(), profiles, strict=True):
         switch |= {"profile": profile, "maxEntries": 1024, "reflects": "yes"}
@@ -28,7 +35,10 @@ def inventory(*profiles: str) -> dict[str, Any]:
     for host in document["hosts"].values():
         for attachment in host["attachments"]:
             attachment["tagged"] = True
-    return document
+    file = folder / "inventory.json"
+    file.write_text(json.dumps(document), encoding="utf-8")
+    await world.settled()
+    await world.ctl("inventory", "apply", str(file))
 
 
 def tag(lab: Lab) -> None:
@@ -38,7 +48,7 @@ def tag(lab: Lab) -> None:
     edge = topology.edge(settings).a
     for end in (cable.a for cable in topology.fabric_cables(settings) if cable != topology.trunk(settings)):
         lines = [f"qdisc replace dev {end.interface} clsact"] + [
-            f"filter replace dev {end.interface} {way} pref 1 handle 1 bpf da object {programs} section {way}"
+            f"filter replace dev {end.interface} {way} pref 9 handle 1 bpf da object {programs} section {way}"
             for way in ("egress", "ingress")
         ]
         run(netns.inside(end.netns, ["tc", "-batch", "-"]), stdin="\n".join(lines))
