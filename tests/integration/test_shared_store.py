@@ -403,6 +403,16 @@ async def test_a_server_that_ends_idle_sessions_leaves_ours(postgresql: PostgreS
         await database.close()
 
 
+@pytest.mark.parametrize("default", ["off", "remote_write", "remote_apply"])
+async def test_a_commit_waits_for_the_disk_of_the_replica_and_no_more(postgresql: PostgreSQL, default: str) -> None:
+    """A backup pauses the replay on a replica (pgbackman 23)."""
+    database = Postgres(f"{postgresql.fresh()}&options=-csynchronous_commit%3D{default}", lambda: None, PATIENCE)
+    try:
+        assert await database._quick.run("SHOW synchronous_commit") == [("on",)]
+    finally:
+        await database.close()
+
+
 async def test_a_replica_that_was_taken_for_the_primary_is_not_used(postgresql: PostgreSQL) -> None:
     """A pooler announces it so after a failover (pgbouncer 859); a standby that reads there would seem well."""
     replica = f"postgresql://postgres@127.0.0.1:{postgresql.ports[postgresql.replica()]}/postgres"

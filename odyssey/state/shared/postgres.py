@@ -30,11 +30,11 @@ _DEFAULTS = {
     "client_encoding": "UTF8",
 }  # fmt: skip
 # A commit that waits for a replica keeps the head locked; without lock_timeout each further try would leave a process.
+# It needs the replica's disk, which remote_write does not wait for, and not its replay, which a backup may pause.
 _SESSION = """
 SELECT pg_is_in_recovery(), set_config('lock_timeout', %(timeout)s, false),
     set_config('client_min_messages', 'warning', false), set_config('idle_session_timeout', '0', false),
-    CASE WHEN current_setting('synchronous_commit') IN ('off', 'local')
-    THEN set_config('synchronous_commit', 'on', false) END
+    set_config('synchronous_commit', 'on', false)
 """
 # libpq believes what it is told when it connects, and PgBouncer tells for ever what its first connection heard.
 _POSING = "is a replica, but was announced as the primary; after a failover restart every pooler, or use none"
