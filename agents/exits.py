@@ -15,6 +15,13 @@ _UNLIKE_DOCKER = {
     "can only run as pid 1": 'with "init": false its program is process 1',
     "/etc/hosts.?: Read-only|Read-only file system: .?/etc/hosts": "no node can write to /etc/hosts",
 }
+_AS_IN_DOCKER = {
+    "/dev/std(out|err).{0,16}[Pp]ermission denied|[Pp]ermission denied.{0,40}/dev/std(out|err)": (
+        'only root and the "user" of a node can open /dev/stdout and /dev/stderr'
+    ),
+    "[Tt]oo many open files": 'without "ulimits": {"nofile": N} a node has the limit of its Docker, which may be 1024',
+    "failed to map segment from shared object": "if that file lies in a tmpfs: nothing can be run from one",
+}
 
 
 def how_ended(code: int, *, out_of_memory: bool = False) -> str:
@@ -28,6 +35,6 @@ def how_ended(code: int, *, out_of_memory: bool = False) -> str:
     return f"exit code {code} ({number.name}, {(signal.strsignal(number) or '').lower()})"
 
 
-def unlike_docker(log: str) -> str:
-    """What to add to a failed start whose last lines show that its program counts on a default of `docker run`."""
-    return "".join(f"; {advice}" for sign, advice in _UNLIKE_DOCKER.items() if re.search(sign, log))
+def advice_for(log: str) -> str:
+    """What to add to a failed start whose last lines show that its program counts on what a node does not have."""
+    return "".join(f"; {advice}" for sign, advice in (_UNLIKE_DOCKER | _AS_IN_DOCKER).items() if re.search(sign, log))

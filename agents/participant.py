@@ -17,7 +17,7 @@ from agents.dials import Dials
 from agents.docker.copies import Copies
 from agents.docker.images import Images
 from agents.driver import HostDriver, HostUnreachable, NodeError, NodeFacts, NodeFault, NodeHeld, NodeSilent
-from agents.exits import OUT_OF_MEMORY, unlike_docker
+from agents.exits import OUT_OF_MEMORY, advice_for
 from agents.health import Probe, Unhealthy, until_healthy
 from agents.metrics import MetricSource
 from agents.metrics.sampler import Sampler
@@ -256,7 +256,7 @@ class AgentParticipant(Participant):
             why += f"; {last.reason}"
         log = await self._driver.logs(spec.node, LOG_LINES)
         shown = f"; its last log lines:\n{log.rstrip()}" if log.strip() else "; it printed nothing"
-        raise NodeFault(why + unlike_docker(log) + shown, {"reason": why, "log": log.splitlines()})
+        raise NodeFault(why + advice_for(log) + shown, {"reason": why, "log": log.splitlines()})
 
     async def commit(self, tx: Transaction, stage: str) -> Effect:
         operation = Operation.parse(tx.operation)

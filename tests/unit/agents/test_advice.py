@@ -1,0 +1,26 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What a failed start adds to the last lines of its program."""
+
+from __future__ import annotations
+
+import pytest
+
+from agents.exits import advice_for
+
+
+@pytest.mark.parametrize(
+    ("log", "word"),
+    [
+        ("bash: /dev/stdout: Permission denied", '"user"'),  # moby 31243
+        ('open() "/dev/stderr" failed (13: Permission denied)', '"user"'),
+        ("PermissionError: [Errno 13] Permission denied: '/dev/stdout'", '"user"'),
+        ("OSError: [Errno 24] Too many open files", '"nofile"'),
+        ("/tmp/libz.so.1: failed to map segment from shared object", "tmpfs"),  # moby 35890
+    ],
+)
+def test_a_limit_of_containers_is_named(log: str, word: str) -> None:
+    assert word in advice_for(log)
+
+
+def test_another_refusal_gets_no_advice() -> None:
+    assert advice_for("logging to /dev/stdout\n/data: Permission denied") == ""
