@@ -19,6 +19,7 @@ class Family:
 
     ``errors`` are the ICMP types that report an error about a packet: RFC 792 (destination unreachable, time exceeded,
     parameter problem; redirect would let a node steer others), RFC 4443 section 2.1 (types 1 to 4).
+    ``too_big`` is the one that tells of a narrow path (RFC 1191, RFC 8201).
     """
 
     name: str
@@ -28,6 +29,7 @@ class Family:
     icmp: int
     icmp_type: str
     errors: tuple[int, ...]
+    too_big: int
 
     @property
     def bits(self) -> int:
@@ -40,8 +42,8 @@ class Family:
         return (address for address in addresses if address is not None and address.version == version)
 
 
-IPV4 = Family("IPv4", ETH_IPV4, "ipv4_src", "ipv4_dst", PROTO_ICMP, "icmpv4_type", (3, 11, 12))
-IPV6 = Family("IPv6", ETH_IPV6, "ipv6_src", "ipv6_dst", PROTO_ICMPV6, "icmpv6_type", (1, 2, 3, 4))
+IPV4 = Family("IPv4", ETH_IPV4, "ipv4_src", "ipv4_dst", PROTO_ICMP, "icmpv4_type", (3, 11, 12), 3)
+IPV6 = Family("IPv6", ETH_IPV6, "ipv6_src", "ipv6_dst", PROTO_ICMPV6, "icmpv6_type", (1, 2, 3, 4), 2)
 FAMILIES = (IPV4, IPV6)
 
 

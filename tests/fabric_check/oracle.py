@@ -344,6 +344,8 @@ class Oracle:
         elsewhere = packet[family.target if target in self.inventory.borders else family.source]
         asked = self._opened(sender.group, target, family, elsewhere)
         answered = self._opened(target, sender.group, family, elsewhere)
+        if can.tables > 1 and self._tells_of_a_narrow_path(packet, sender, target, family):
+            return _Wish(error=True)
         if not asked and not answered:
             return _Wish()
         protocol = packet.get("ip_proto")
@@ -372,6 +374,16 @@ class Oracle:
             from_resolver=any(policy.looks_up for policy in answers),
             why=_why(asks, answers, sender.phase),
         )
+
+    def _tells_of_a_narrow_path(self, packet: Packet, sender: _Sender, target: str, family: Family) -> bool:
+        """Tell whether a router at a border says so to a network that reaches some addresses behind it."""
+        border = self.inventory.borders.get(sender.group)
+        if border is None or packet.get(family.icmp_type) != (3 if family is IPV4 else 2):
+            return False
+        reached = (one for policy in self._between[target, border.name] if not policy.looks_up
+                   for one in policy.addresses)  # fmt: skip
+        on_the_link = _in(packet[family.source], border.prefix_of(family), family)
+        return on_the_link and any(one.max_prefixlen == family.bits for one in reached)
 
     def _opened(self, source: str, target: str, family: Family, elsewhere: int) -> tuple[Policy, ...]:
         """Return what lets ``source`` open connections to ``target``; ``elsewhere`` is the address behind a border."""

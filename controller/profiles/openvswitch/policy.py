@@ -110,6 +110,8 @@ def policy_table(intent: Intent, inventory: Inventory) -> Iterator[FlowEntry]:
                 yield FlowEntry(TABLE_POLICY, priority, what, actions, cookie)
             for priority, what in _icmp_errors(client, server, way) if first else ():
                 yield FlowEntry(TABLE_POLICY, priority, what, _PASSES, cookie)
+        for what in _errors_of_routers(policy, client, server) if first else ():
+            yield FlowEntry(TABLE_POLICY, 140, what, _PASSES, cookie)
 
 
 def _ends(policy: Policy, intent: Intent, inventory: Inventory) -> tuple[_End, _End]:
@@ -166,3 +168,15 @@ def _icmp_errors(client: _End, server: _End, way: _Way) -> Iterator[tuple[int, M
         for number in way.family.errors:
             what = match(**there, reg0=source.register, ip_proto=way.family.icmp, **{way.family.icmp_type: number})
             yield 150 + target.above, what
+
+
+def _errors_of_routers(policy: Policy, client: _End, border: _End) -> Iterator[Match]:
+    """Yield how the routers at a border tell of a narrow path to the ``addresses`` of a reach.
+
+    Whoever is on that link could send the same in the name of those addresses; the world beyond it stays shut out.
+    """
+    for family in dict.fromkeys(map(family_of, policy.addresses)):
+        link, back = border.what.prefix_of(family), client.gets(family)
+        if link is not None and back is not None:
+            error: Terms = {family.source: term(link), "ip_proto": family.icmp, family.icmp_type: family.too_big}
+            yield match(**back, **error, reg0=border.register)

@@ -181,7 +181,7 @@ def test_the_counts_of_the_document_hold_for_what_lies_outside() -> None:
     reach = {"network": "shop/a", "border": "edge", "ports": [{"protocol": "tcp", "port": 443}]}
     assert count(around | {"reach/shop/a/edge": reach}) - count(around) == 3 + 2 * 3
     confined = {"reach/shop/a/edge": grow(reach, addresses=["192.0.2.7/32", "198.51.100.0/24"])}
-    assert count(around | confined) - count(around) == 2 * (3 + 2 * 3)
+    assert count(around | confined) - count(around) == 2 * (3 + 2 * 3) + 1
     resolver = {"resolver/shop/a": {"network": "shop/a", "border": "edge", "address": "192.0.2.53"}}
     dark = {"binding/shop-a-1": samples.binding("shop-a-1", "shop/a", "172.16.10.2", "h1", "dark")}
     assert count(around | resolver) - count(around) == 3 + 2

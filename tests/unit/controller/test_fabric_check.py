@@ -177,6 +177,10 @@ def test_the_oracle_by_hand_for_what_lies_outside(node: str, there: str, fields:
         (RESOLVER, DARK, samples.udp(53, 40000), True),
         (MAIL, DARK, samples.udp(53, 40000), False),
         ("172.16.30.2", APP, samples.ack(25, 40000), False),
+        ("203.0.113.2", APP, samples.icmp(3), True),
+        ("203.0.113.2", APP, samples.icmp(11), False),
+        ("203.0.113.2", DARK, samples.icmp(3), False),
+        (ELSEWHERE, APP, samples.icmp(3), False),
     ],
 )
 def test_the_oracle_by_hand_for_what_comes_back(source: str, node: str, fields: dict[str, int], arrives: bool) -> None:
