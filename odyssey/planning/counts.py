@@ -84,7 +84,12 @@ def ceilings(platform: Platform) -> Iterator[str]:
 
 def doubts(platform: Platform) -> Iterator[str]:
     """Notes on ways to scale that may be right, and mostly are not."""
+    plain = (one for one in platform.networks.values() if one.on_change is None and one.control is None)
+    by_name = {key for one in plain for key in one.depends_on}
     for network in platform.networks.values():
+        alike = network.scale.max > 1 and not network.own_paths and not network.peers
+        if alike and network.service is None and network.key in by_name:
+            yield f'most programs that use {network.key} by its name ask only its first node: give it "service": {{}}'
         if network.wakes and network.peers and not network.stateful:
             yield f"{network.key} loses all that its members hold whenever it sleeps: give it volumes, or scale.min 1"
         if network.service is not None and network.own_paths and network.scale.max > 1 and not network.peers:

@@ -405,12 +405,10 @@ async def test_a_server_that_ends_idle_sessions_leaves_ours(postgresql: PostgreS
 
 @pytest.mark.parametrize("default", ["off", "remote_write", "remote_apply"])
 async def test_a_commit_waits_for_the_disk_of_the_replica_and_no_more(postgresql: PostgreSQL, default: str) -> None:
-    """A backup pauses the replay on a replica (pgbackman 23)."""
     database = Postgres(f"{postgresql.fresh()}&options=-csynchronous_commit%3D{default}", lambda: None, PATIENCE)
-    try:
-        assert await database._quick.run("SHOW synchronous_commit") == [("on",)]
-    finally:
-        await database.close()
+    found = await database._quick.run("SHOW synchronous_commit")
+    await database.close()
+    assert found == [("on",)]
 
 
 async def test_a_replica_that_was_taken_for_the_primary_is_not_used(postgresql: PostgreSQL) -> None:
