@@ -36,6 +36,7 @@ T = TypeVar("T")
 LOG_LIMIT = 256 * 1024  # bytes of log that one call returns
 EXEC_OUTPUT_LIMIT = 64 * 1024  # bytes of a command's output that are kept
 EXEC_THREADS = 512  # commands that run at once, with those that take long
+PULL_THREADS = 64  # pulls that run at once: more than odysseyd asks for
 EXEC_POLL = 0.2  # seconds of silence after which a command's state is asked for
 EXEC_PAUSE = 0.01  # seconds between two looks at a command that has closed its output, or whose time is over
 _LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
@@ -116,12 +117,15 @@ class DockerEngine:
         self._unbegun: dict[str, str] = {}  # by container, a command that the engine did not begin in time
         # A program may take minutes to end well; nothing else waits for it.
         self._stops = ThreadPoolExecutor(self.limits.stops, "docker-stop")
+        # Nor for a registry, which a platform chooses.
+        self._pulls = ThreadPoolExecutor(PULL_THREADS, "docker-pull")
 
     def close(self) -> None:
         """End the threads, once their calls have ended, and the connections."""
         self._calls.shutdown(wait=True)
         self._commands.shutdown(wait=True)
         self._stops.shutdown(wait=True)
+        self._pulls.shutdown(wait=True)
         if self._client is not None:
             self._client.close()
 
@@ -273,7 +277,7 @@ class DockerEngine:
     async def pull(self, reference: str, login: Login | None = None) -> None:
         """Pull an image; it may take `pull_timeout` seconds. Without a `login` it is that of the engine's own user."""
         limit = self.limits.pull_timeout
-        await self.run(f"pull image {reference}", lambda client: _pull(client, reference, limit, login))
+        await self._in(self._pulls, f"pull image {reference}", lambda client: _pull(client, reference, limit, login))
 
     def save(self, image: str, silence: float) -> Iterator[bytes]:
         """Yield what `docker save` writes of an image. Blocks; the engine may say nothing for `silence` seconds."""

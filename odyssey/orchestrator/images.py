@@ -11,8 +11,9 @@ import contextlib
 import functools
 import logging
 import random
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
+from weakref import WeakValueDictionary
 
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.holdings import Needs
@@ -42,6 +43,10 @@ WITNESSES = 2
 """Hosts that ask a registry what a tag means: one that was broken into cannot choose alone."""
 TAKERS = 3
 """Hosts that are tried in one round for the second copy of an image."""
+PULLS = 32
+"""That one host is asked for at once. It answers 64 calls at most, and has to tell its health."""
+PULLS_OF_A_REGISTRY = 8
+"""Of those: a registry that hangs leaves room for the others."""
 Told = Callable[[str, Mapping[str, Any]], None]
 """Hears of a host how far it has come: `from`, and the bytes that are `done` of `size`."""
 Keep = Callable[[Mapping[str, str]], Awaitable[None]]
@@ -57,6 +62,7 @@ class Images:
         self._hub = hub
         self._view = view
         self._questions = questions
+        self._pulls: WeakValueDictionary[tuple[str | None, ...], asyncio.Semaphore] = WeakValueDictionary()
         self._single: Sequence[Alarm] = ()
 
     def alarms(self) -> Sequence[Alarm]:
@@ -121,9 +127,11 @@ class Images:
                 **self._login(reference),
             }  # fmt: skip
             try:
-                answer = await self._questions.ask(
-                    host, "image_fetch", params, FETCH_SECONDS, lambda message: told(host, message)
-                )
+                pulls = reference is not None and not (known and image)
+                async with self._turn_to_pull(host, str(reference)) if pulls else contextlib.nullcontext():
+                    answer = await self._questions.ask(
+                        host, "image_fetch", params, FETCH_SECONDS, lambda message: told(host, message)
+                    )
                 return str(answer["image"])
             except RpcError as error:
                 if error.code == "unknown_method":
@@ -131,6 +139,14 @@ class Images:
                 if error.code != "busy" or asyncio.get_running_loop().time() > end:
                     raise
             await asyncio.sleep(BUSY_SECONDS)
+
+    @contextlib.asynccontextmanager
+    async def _turn_to_pull(self, host: str, reference: str) -> AsyncIterator[None]:
+        async with (
+            self._pulls.setdefault((host, registry_of(reference)), asyncio.Semaphore(PULLS_OF_A_REGISTRY)),
+            self._pulls.setdefault((host,), asyncio.Semaphore(PULLS)),
+        ):
+            yield
 
     def _login(self, reference: str | None) -> Mapping[str, Any]:
         inventory = self._view.state().inventory

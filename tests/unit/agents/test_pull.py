@@ -1,14 +1,17 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""What a pull that fails tells."""
+"""What a pull that fails tells, and who waits for one that hangs."""
 
 from __future__ import annotations
 
+import asyncio
 import json
-from unittest.mock import MagicMock
+import threading
+from unittest.mock import MagicMock, patch
 
 import pytest
 
-from agents.docker.engine import DockerError, Login, _not_pulled, _pull
+from agents.docker.engine import DockerEngine, DockerError, DockerLimits, Login, _not_pulled, _pull
+from tests.waiting import PATIENCE
 
 
 @pytest.mark.parametrize("begun", [False, True])
@@ -28,3 +31,14 @@ def test_only_the_log_has_what_the_address_answered(begun: bool, caplog: pytest.
 )
 def test_everyday_causes_are_told(said: str) -> None:
     assert said in _not_pulled("r.example/a:1", f'Head "https://r.example/v2/a/manifests/1": {said}')
+
+
+async def test_other_calls_to_the_engine_do_not_wait_for_a_registry() -> None:
+    engine, answered, waits = DockerEngine("unix:///none", DockerLimits(calls=1)), threading.Event(), []
+    with (
+        patch.object(engine, "new_client"),
+        patch("agents.docker.engine._pull", lambda *_: waits.append(answered.wait(PATIENCE))),
+    ):
+        await asyncio.gather(engine.pull("r.example/a:1"), engine.run("look", lambda _: answered.set()))
+    engine.close()
+    assert waits == [True]

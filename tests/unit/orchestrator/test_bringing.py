@@ -1,13 +1,16 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""What is told while hosts get images."""
+"""What is told while hosts get images, and how many they pull at once."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any
 from unittest.mock import Mock, patch
 
-from odyssey.orchestrator.images import Images, Told
+import pytest
+
+from odyssey.orchestrator.images import PULLS, PULLS_OF_A_REGISTRY, Images, Told
 from odyssey.planning.steps import Fetch
 
 
@@ -24,3 +27,18 @@ async def test_a_host_that_gets_several_images_has_come_as_far_as_all_of_them_to
     with patch.object(images, "_spread", spread):
         await images.bring([Fetch("h1", "a", None), Fetch("h4", "a", None), Fetch("h1", "b", None)], heard.__setitem__)
     assert heard == {"h1": {"from": "h2, h3", "done": 90, "size": 400}, "h4": says["a"]}
+
+
+@pytest.mark.parametrize(("registries", "most"), [(1, PULLS_OF_A_REGISTRY), (2, 2 * PULLS_OF_A_REGISTRY), (70, PULLS)])
+async def test_pulls_leave_a_host_room_for_other_calls_and_other_registries(registries: int, most: int) -> None:
+    open_calls = [0]
+
+    async def ask(*_: object) -> dict[str, str]:
+        open_calls.append(open_calls[-1] + 1)
+        await asyncio.sleep(0)
+        open_calls.append(open_calls[-1] - 1)
+        return {"image": "any"}
+
+    images = Images(Mock(), Mock(state=lambda: Mock(inventory=None)), Mock(ask=ask))
+    assert not await images.bring(Fetch("h1", None, f"r{n % registries}.example/a@sha256:{n:064}") for n in range(70))
+    assert max(open_calls) == most
