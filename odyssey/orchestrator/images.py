@@ -12,6 +12,7 @@ import functools
 import logging
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -20,6 +21,7 @@ from odyssey.model.holdings import Needs
 from odyssey.model.inventory import Host
 from odyssey.model.references import familiar, has_digest, registry_of
 from odyssey.model.sight import shortened
+from odyssey.model.state import NodeState
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.planning.images import users
@@ -55,6 +57,22 @@ Keep = Callable[[Mapping[str, str]], Awaitable[None]]
 _log = logging.getLogger(__name__)
 
 
+@dataclass(frozen=True, slots=True)
+class _Single:
+    """An image of `nodes` that would be lost with `holder`, and the `others` that could keep it."""
+
+    image: str
+    nodes: Sequence[NodeState]
+    holder: str
+    others: Collection[str]
+
+    def alarm(self, why: str) -> Alarm:
+        text = f"the image of {named(sorted(one.name for one in self.nodes))} would be lost with {self.holder}: {why}"
+        way = "; look at the registry" if has_digest(self.image) else " and of port 7422"
+        remedy = f"odysseyctl doctor tells of disks{way}; it is tried again every minute"
+        return Alarm(Severity.MINOR, f"image/{self.image}", text, remedy)
+
+
 class Images:
     """The images of all hosts."""
 
@@ -63,11 +81,12 @@ class Images:
         self._view = view
         self._questions = questions
         self._pulls: WeakValueDictionary[tuple[str | None, ...], asyncio.Semaphore] = WeakValueDictionary()
-        self._single: Sequence[Alarm] = ()
+        self._alarms: dict[str, Alarm] = {}  # by image
+        self._copying: dict[str | None, asyncio.Task[None]] = {}  # by the platform that pulls; None: between hosts
 
     def alarms(self) -> Sequence[Alarm]:
         """Images of nodes of which the last round could make no second copy."""
-        return self._single
+        return list(self._alarms.values())
 
     async def bring(self, images: Iterable[Fetch], told: Told = lambda *_: None) -> dict[str, str]:
         """Get images to hosts, all at once; returns by host why one could not be had."""
@@ -244,37 +263,56 @@ class Images:
 
     async def run(self, halt: Halt) -> None:
         """For ever: have hosts with full disks remove what nobody needs, and keep on two hosts what nodes run."""
-        while True:
-            await asyncio.sleep(TIDY_SECONDS)
-            if not halt.why():
-                await self.tidy(everything=False)
-                await self._replicate()
+        async with asyncio.TaskGroup() as copies:
+            while True:
+                await asyncio.sleep(TIDY_SECONDS)
+                if not halt.why():
+                    await self.tidy(everything=False)
+                    await self._replicate(copies)
 
-    async def _replicate(self) -> None:
+    async def _replicate(self, copies: asyncio.TaskGroup) -> None:
         """Copy to a second host each image of a node that only one has: the repair after its loss needs that very id.
 
         A loaded image is in no registry, and a tag may have moved there. A digest has no id here: the second
         host pulls it, for the registry may be away when it is needed.
         """
-        nodes, single = self._view.state().nodes, []
+        single = await self._single()
+        self._alarms = {image: alarm for image, alarm in self._alarms.items() if image in single}
+        # A platform chooses its registry, and so how long a pull takes: only its own pulls wait for that.
+        queues: dict[str | None, list[_Single]] = {}
+        for image, one in single.items():
+            for platform in {node.platform if has_digest(image) else None for node in one.nodes}:
+                queues.setdefault(platform, []).append(one)
+        self._copying = {platform: task for platform, task in self._copying.items() if not task.done()}
+        for platform in queues.keys() - self._copying.keys():
+            self._copying[platform] = copies.create_task(self._copy_each(queues[platform]), name="second copies")
+
+    async def _single(self) -> dict[str, _Single]:
+        """The images that lack a second copy, and could get one."""
+        nodes = self._view.state().nodes
         runs = {name: one.image_id or one.image for name, one in nodes.items() if one.image_id or has_digest(one.image)}
         running = frozenset(runs.values())
         held = await self._questions.holdings(Needs(images=running))
         metal = {name: host.metal for name, host in self._hosts().items() if name in held and host.nodes}
         if len(set(metal.values())) == 1:  # else machines of one hypervisor count as one: they are lost together
             metal = {name: name for name in metal}
+        single = {}
         for image in sorted(running) if len(metal) > 1 else ():
             holders = [host for host in metal if image in held[host].images]
             offered = has_digest(image) or any(held[host].exchange for host in holders)
             if len({metal[host] for host in holders}) == 1 and offered:
-                with contextlib.suppress(RpcError):  # no engine answers, which has an alarm of its own
-                    if why := await self._copy(image, {host for host in metal if metal[host] != metal[holders[0]]}):
-                        of = sorted(name for name, its in runs.items() if its == image)
-                        text = f"the image of {named(of)} would be lost with {metal[holders[0]]}: {why}"
-                        way = "; look at the registry" if has_digest(image) else " and of port 7422"
-                        remedy = f"odysseyctl doctor tells of disks{way}; it is tried again every minute"
-                        single.append(Alarm(Severity.MINOR, f"image/{image}", text, remedy))
-        self._single = single
+                others = {host for host in metal if metal[host] != metal[holders[0]]}
+                of = [nodes[name] for name, its in runs.items() if its == image]
+                single[image] = _Single(image, of, metal[holders[0]], others)
+        return single
+
+    async def _copy_each(self, queue: Iterable[_Single]) -> None:
+        for one in queue:
+            with contextlib.suppress(RpcError):  # no engine answers, which has an alarm of its own
+                if why := await self._copy(one.image, one.others):
+                    self._alarms[one.image] = one.alarm(why)
+                else:
+                    self._alarms.pop(one.image, None)
 
     async def _copy(self, image: str, hosts: Collection[str]) -> str:
         """Get an image to one of these hosts; returns why it could not be done, else nothing. Raises RpcError."""

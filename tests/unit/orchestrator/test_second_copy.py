@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from unittest.mock import AsyncMock, Mock, patch
 
@@ -11,6 +12,12 @@ import pytest
 from odyssey.model.holdings import Holdings
 from odyssey.orchestrator.images import Images
 from tests.unit.planning.worlds import network, platform, running
+from tests.waiting import PATIENCE
+
+
+async def a_round(images: Images) -> None:
+    async with asyncio.TaskGroup() as copies:
+        await images._replicate(copies)
 
 
 @pytest.mark.parametrize(
@@ -37,12 +44,12 @@ async def test_the_copy_goes_where_it_is_not_lost_with_the_first(holders: str, b
     images = Images(Mock(), Mock(state=lambda: state), Mock(holdings=AsyncMock(return_value=held)))
     spread = AsyncMock(side_effect=lambda _id, _name, hosts, _told: {"h1": "no way"} if "h1" in hosts else {})
     with patch.multiple(images, _by_room=AsyncMock(return_value=by_room.split()), _spread=spread):
-        await images._replicate()
+        await a_round(images)
     assert [call.args[2][0] for call in spread.call_args_list] == asked.split()
     alarm = "the image of shop-app-1 would be lost with h2: h1 could not get a second copy: no way"
     assert [one.text for one in images.alarms()] == ([alarm] if asked == "h1" else [])
     held.update(dict.fromkeys(held, Holdings({image: image})))
-    await images._replicate()
+    await a_round(images)
     assert not images.alarms()
 
 
@@ -54,6 +61,31 @@ async def test_a_second_host_pulls_a_digest_while_its_registry_is_there() -> Non
     questions = Mock(holdings=AsyncMock(return_value=held), ask=AsyncMock(return_value={"image": "any"}))
     images = Images(Mock(), Mock(state=lambda: state), questions)
     with patch.multiple(images, _by_room=AsyncMock(return_value=list(held))):
-        await images._replicate()
+        await a_round(images)
     asked = [call.args[:3] for call in questions.ask.call_args_list]
     assert asked == [("h2", "image_fetch", {"reference": image, "sources": []})]
+
+
+async def test_a_registry_that_hangs_holds_up_neither_the_copies_of_others_nor_the_next_round() -> None:
+    state = running(platform({"app": network(1, count=1)})).state
+    node = state.nodes["shop-app-1"]
+    slow, quick = (f"{name}.example/app@sha256:{1:064}" for name in "ab")
+    pulled = {name: replace(node, platform=name[0], image=name, image_id=None) for name in (slow, quick)}
+    state = replace(state, nodes={**state.nodes, **pulled})
+    held = {"h1": Holdings(dict.fromkeys((slow, quick, str(node.image_id)), ""), exchange=":7422"), "h2": Holdings({})}
+    images = Images(Mock(), Mock(state=lambda: state), Mock(holdings=AsyncMock(return_value=held)))
+    asked, over = asyncio.Queue[str](), asyncio.Event()
+
+    async def copy(image: str, _hosts: object) -> str:
+        asked.put_nowait(image)
+        if image == slow:
+            await over.wait()
+        return "no way"
+
+    with patch.object(images, "_copy", copy):
+        async with asyncio.timeout(PATIENCE), asyncio.TaskGroup() as copies:
+            for expected in ({slow, quick, node.image_id}, {quick, node.image_id}):
+                await images._replicate(copies)
+                assert {await asked.get() for _ in expected} == expected
+            assert asked.empty() and len(images.alarms()) == 2
+            over.set()
