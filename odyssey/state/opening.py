@@ -23,6 +23,7 @@ _DATABASES = {  # by scheme: the module, which is named as its extra is, and the
     "mongodb": ("mongodb", "MongoDB"), "mongodb+srv": ("mongodb", "MongoDB"),
 }  # fmt: skip
 _PASSWORD = re.compile(r"://[^/:@]*:[^?]*@|[?&;]password=")
+_PASS_PHRASE = re.compile(r"(?i)[?&;](sslpassword|tlsCertificateKeyFilePassword)=")
 TLS_FILES = re.compile(r"(?i)[?&;](sslrootcert|sslcert|sslkey|tlsCAFile|tlsCertificateKeyFile)=(?!system\b)([^&;]+)")
 """Finds each option of a URL that names a file of TLS, and that file."""
 _ENCRYPTED = re.compile(rb"BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: 4,ENCRYPTED")  # RFC 7468, 11; RFC 1421, 4.6.1.1
@@ -44,6 +45,9 @@ def make_database(url: str, password_file: Path | None, timeout: float) -> Datab
     """The database that `url` names, not connected yet; `timeout` in seconds. Raises ConfigError."""
     if _PASSWORD.search(url):
         raise ConfigError("[store] url holds a password; put it into a file of mode 0600, named by password_file")
+    if phrase := _PASS_PHRASE.search(unquote(url)):
+        remedy = "take it out, remove it from the key with openssl pkey, and give that file mode 0600"
+        raise ConfigError(f"[store] url holds the pass phrase of a key ({phrase[1]}); {remedy}")
     if (found := _DATABASES.get(url.partition("://")[0])) is None:
         known = ", ".join(f"{scheme}://" for scheme in _DATABASES)
         raise ConfigError(f"[store] url must begin with one of {known}; leave it out for SQLite")
@@ -52,7 +56,7 @@ def make_database(url: str, password_file: Path | None, timeout: float) -> Datab
             content = Path(unquote(file)).read_bytes()
         except OSError as error:
             raise ConfigError(f"[store] url: {option} {file} cannot be read: {error.strerror}") from error
-        if _ENCRYPTED.search(content) and "password=" not in url.lower():  # OpenSSL would ask at the terminal
+        if _ENCRYPTED.search(content):  # OpenSSL would ask at the terminal
             raise ConfigError(f"[store] url: the key in {file} has a pass phrase; remove that with: openssl pkey")
     extra, name = found
     password = _Password(password_file) if password_file else lambda: None

@@ -16,3 +16,17 @@ def test_they_are_found_among_options_that_semicolons_part(tmp_path: Path) -> No
     (key := tmp_path / "key.pem").write_text("Proc-Type: 4,ENCRYPTED")
     with pytest.raises(ConfigError, match="has a pass phrase"):
         make_database(f"mongodb://db/odyssey?tlsCAFile={ca};tlsCertificateKeyFile={key}", None, 1)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "mongodb://db/odyssey?tlsCertificateKeyFilePassword",
+        "mongodb://db/odyssey?tls=true;tlscertificatekeyfilepassword",
+        "postgresql://db/odyssey?sslpassword",
+    ],
+)
+def test_a_pass_phrase_in_the_url_is_refused_and_not_repeated(url: str) -> None:
+    with pytest.raises(ConfigError, match="holds the pass phrase") as refused:
+        make_database(f"{url}=hush", None, 1)
+    assert "hush" not in str(refused.value)
