@@ -6,12 +6,13 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from odyssey.cli.app import App
 from odyssey.cli.disk import looking
+from odyssey.cli.documents import outside, read_json
 from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.sealing import LARGEST, checked, give
 from odyssey.cli.submit import CallOptions, require_done
@@ -40,7 +41,8 @@ class Wanted:
 
 def carry_over(app: App, wanted: Wanted) -> None:
     """Do it. Raises Failure; nothing is written then, unless a secret could not be set."""
-    look = looking()
+    found: list[str] = []
+    look = looking(found)
     if wanted.registry is not None and (registry_of(f"{wanted.registry}/x") is None or "//" in f"{wanted.registry}/"):
         advice = "Say a host with a dot or a port, without https:// and a last slash: docker.io, mirror:5000"
         raise Failure(f"--registry {wanted.registry} is no registry to Docker", Exit.REFUSED, advice=advice)
@@ -58,11 +60,25 @@ def carry_over(app: App, wanted: Wanted) -> None:
     except ComposeError as error:
         raise Failure("\n  ".join(["the import is refused:", *str(error).splitlines()]), Exit.REFUSED) from error
     values = {name: _value(said, name, project) for name, said in made.secrets.items()} if wanted.secrets else {}
+    if not wanted.to and Path(to).is_symlink():
+        raise Failure(f"{to} is a link, to {os.path.realpath(to)}; remove it, or name a file with --to", Exit.REFUSED)
     if to != "-":
         _write(app, Path(to), made.document, force=wanted.force)
     for name, value in values.items():
         require_done(give(app, made.document["platform"], name, value, CallOptions()))
-    _tell(app, made, to)
+    _tell(app, _with_strays(made, found, wanted), to)
+
+
+def _with_strays(made: Imported, found: Sequence[str], wanted: Wanted) -> Imported:
+    """Let the report name what the compose files take from elsewhere: a link does not show that in them."""
+    own = [*(Path(file).parent for file in wanted.files or ["-"]), *map(Path, wanted.env_files)]
+    secrets = [said["file"] for said in made.secrets.values() if os.path.exists(said.get("file", ""))]
+    strays = sorted({str(real) for path in (*found, *secrets) if (real := outside(Path(path), own))})
+    if not strays:
+        return made
+    step = f"Look whether the platform may have what lies outside the project: {', '.join(strays)}. "
+    step += 'For those among its "files", plan and apply need --files-from'
+    return replace(made, report=replace(made.report, steps=(step, *made.report.steps)))
 
 
 def _write(app: App, path: Path, document: Mapping[str, Any], *, force: bool) -> None:
@@ -131,8 +147,6 @@ def _only_border(app: App, project: Project) -> str | None:
 
 
 def _images(app: App, file: str) -> list[dict[str, Any]]:
-    from odyssey.cli.documents import read_json
-
     found: Any = read_json(app, file)
     if not isinstance(found, list) or not all(isinstance(image, dict) for image in found):
         raise Failure(f"{file} is not what docker image inspect prints: a list of images", Exit.REFUSED)

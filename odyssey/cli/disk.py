@@ -17,13 +17,18 @@ FILES, BYTES = 64, 256 << 10
 """Of a folder: so many files, and bytes together."""
 
 
-def looking() -> Callable[[str], File | Folder | None]:
-    """What lies at a path; each is read once, so that standard input (``-``) can be asked for again."""
+def looking(found: list[str] | None = None) -> Callable[[str], File | Folder | None]:
+    """What lies at a path; each is read once, so that standard input (``-``) can be asked for again.
+
+    `found` gets the paths at which there was something.
+    """
     seen: dict[str, File | Folder | None] = {}
 
     def look(path: str) -> File | Folder | None:
         if path not in seen:
             seen[path] = File(sys.stdin.buffer.read(LARGEST)) if path == "-" else _at(Path(path or "."))
+            if found is not None and seen[path] is not None:
+                found.append(path)
         return seen[path]
 
     return look

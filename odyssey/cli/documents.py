@@ -6,7 +6,9 @@ from __future__ import annotations
 import base64
 import json
 import math
+import os
 import re
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -66,16 +68,31 @@ def uncommented(text: str) -> str:
     return _STRING_OR_COMMENT.sub(lambda found: "" if found[0].startswith("/") else found[0], text)
 
 
-def read_platform(app: App, name: str) -> dict[str, Any]:
+def read_platform(app: App, name: str, further: Sequence[Path] = ()) -> dict[str, Any]:
     """A platform document with the contents of the files that it names. Raises Failure."""
     document = read_document(app, name, "platform")
-    return with_files(document, Path() if name == "-" else Path(name).parent)
+    return with_files(document, Path() if name == "-" else Path(name).parent, further)
 
 
-def with_files(document: dict[str, Any], folder: Path) -> dict[str, Any]:
+def outside(path: Path, places: Iterable[Path]) -> Path | None:
+    """Where a path really leads, if to none of `places`: somebody else's document must not fetch its reader's keys.
+
+    Those lie in the hidden folders of a home, where documents are often put. So these count only if they are named.
+    """
+    real, home = _real(path), _real(os.path.expanduser("~"))
+    hidden = home in real.parents and real.relative_to(home).parts[0].startswith(".")
+    allowed = (place for place in map(_real, places) if not hidden or home in place.parents)
+    return None if any(map(real.is_relative_to, allowed)) else real
+
+
+def _real(path: Path | str) -> Path:
+    return Path(os.path.realpath(path))  # unlike `resolve`, it raises nothing at a loop of links
+
+
+def with_files(document: dict[str, Any], folder: Path, further: Sequence[Path] = ()) -> dict[str, Any]:
     """A platform document in which ``{"from": FILE}`` has become what stands in the file beside it. Raises Failure.
 
-    Whatever has another form stays as it is: odysseyd tells what is wrong with it.
+    It may also lie in `further`. Whatever has another form stays as it is: odysseyd tells what is wrong with it.
     """
     found = json.loads(json.dumps(document))
     networks = found.get("networks")
@@ -84,18 +101,22 @@ def with_files(document: dict[str, Any], folder: Path) -> dict[str, Any]:
         for path, file in files.items() if isinstance(files, dict) else ():
             if isinstance(file, dict) and isinstance(file.get("from"), str) and not {"text", "base64"} & file.keys():
                 where = json_path(("networks", key, "files", path, "from"))
-                file |= _contents(folder / file.pop("from"), where)
+                file |= _contents(folder / file.pop("from"), where, (folder, *further))
     return dict(found)
 
 
-def _contents(file: Path, where: str) -> dict[str, str]:
+def _contents(file: Path, where: str, places: Sequence[Path]) -> dict[str, str]:
     from odyssey.model.container_rules import FILES_LIMIT  # it brings much that other commands do without
 
     try:
+        if real := outside(file, places):
+            text = f"{where}: {real} lies outside the folder of the document, or is hidden in your home"
+            advice = "If the platform and all who see its document may have it, name it or its folder with --files-from"
+            raise Failure(text, Exit.REFUSED, advice=advice)
         with file.open("rb") as stream:
             content = stream.read(FILES_LIMIT + 1)
-    except OSError as error:
-        raise Failure(f"{where}: cannot read {file}: {error.strerror}", Exit.REFUSED) from error
+    except (OSError, ValueError) as error:
+        raise Failure(f"{where}: cannot read {file}: {getattr(error, 'strerror', error)}", Exit.REFUSED) from error
     if len(content) > FILES_LIMIT:
         text = f"{where}: {file} is larger than {FILES_LIMIT >> 10} KiB; build it into the image, or use a volume"
         raise Failure(text, Exit.REFUSED)

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import permutations
@@ -154,7 +155,7 @@ def _report(
     steps = [_to_set(f"{tidy(project.name)}/{name}", said) for name, said in secrets.items() if not options.secrets]
     steps += dict.fromkeys(step for draft in (*drafts.values(), *jobs.values()) for step in draft.steps)
     if built := sorted({draft.built for draft in drafts.values()} - {""}):
-        steps.insert(0, f"docker compose build && docker save {' '.join(built)} | odysseyctl image load -")
+        steps.insert(0, f"docker compose build && docker save {shlex.join(built)} | odysseyctl image load -")
     networks = {name: draft.network for name, draft in drafts.items()}
     told = [replace(one, client=networks[one.client], server=networks[one.server]) for one in talks.talks.values()]
     closed = tuple((networks[client], networks[server]) for client, server in talks.closed)
@@ -223,7 +224,7 @@ def _saying(drafts: dict[str, Draft], pattern: re.Pattern[str]) -> str:
 
 def _to_set(key: str, said: Json) -> str:
     if "file" in said:
-        return f"odysseyctl secret set {key} < {said['file']}"
+        return f"odysseyctl secret set {key} < {shlex.quote(said['file'])}"
     if "environment" in said:
         return f"odysseyctl secret set {key} (its value is that of the variable {said['environment']})"
     return f"odysseyctl secret set {key} (its value is kept outside of the compose file)"

@@ -71,7 +71,7 @@ def _by_hand(job: Draft, user: Draft) -> str:
         words += ["--entrypoint", shlex.quote(program)]
     if job.document.get("user") not in (None, user.document.get("user")):
         words += ["-u", shlex.quote(job.document["user"])]
-    words += [f"-e {name}=VALUE" for name in _own_variables(job, user)]
+    words += [f"-e {shlex.quote(name)}=VALUE" for name in _own_variables(job, user)]
     words.append(f"{tidy(job.project.name)}/{user.network}")  # options after it would be part of the command
     return " ".join((*words, "--", *(["ARGUMENTS"] if first else []), "COMMAND"))
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 from typing import Any
 
 import click
@@ -19,6 +20,12 @@ from odyssey.cli.table import Column
 from odyssey.cli.text import plural
 
 _PLATFORMS = (Column("PLATFORM", "platform"), Column("NETWORKS", "networks"), Column("NODES", "nodes", right=True))
+_files_option = click.option(
+    "--files-from",
+    multiple=True,
+    type=click.Path(path_type=Path),
+    help='A file or folder that "from" may read, beside the folder of FILE.',
+)
 
 
 @click.group(cls=Group)
@@ -28,30 +35,34 @@ def platform() -> None:
 
 @platform.command()
 @click.argument("file", type=click.Path(allow_dash=True))
+@_files_option
 @new_volume_option
 @again_option
 @call_options
-def apply(app: App, /, file: str, **options: Any) -> None:
+def apply(app: App, /, file: str, files_from: tuple[Path, ...], **options: Any) -> None:
     """Make the platform as FILE describes it (-: stdin), and wait until it is.
 
     Where the image, command, environment, secrets or resources of a network change, its nodes are replaced one after
     the other, as its `update` says. Ctrl-C only ends the watching.
     """
-    carry_out(app, "addPlatform", {"document": read_platform(app, file)}, CallOptions(**options))
+    document = read_platform(app, file, files_from)
+    carry_out(app, "addPlatform", {"document": document}, CallOptions(**options))
 
 
 @platform.command(cls=PlanCommand)
 @click.argument("file", type=click.Path(allow_dash=True))
 @click.option("--flows", is_flag=True, help="Show each switch entry and setting too.")
 @click.option("--index", type=click.IntRange(min=0), help="Refuse if the state is not at this index.")
+@_files_option
 @new_volume_option
 @again_option
-def plan(app: App, /, file: str, **options: Any) -> None:
+def plan(app: App, /, file: str, files_from: tuple[Path, ...], **options: Any) -> None:
     """Show what `apply FILE` would change; change nothing.
 
     Exits 0 if nothing would change, 1 if something would, 255 on an error.
     """
-    carry_out(app, "addPlatform", {"document": read_platform(app, file)}, CallOptions(dry_run=True, **options))
+    document = read_platform(app, file, files_from)
+    carry_out(app, "addPlatform", {"document": document}, CallOptions(dry_run=True, **options))
 
 
 @platform.command("import")

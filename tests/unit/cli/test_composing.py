@@ -154,3 +154,40 @@ def test_files_and_variables_are_those_that_docker_is_told_to_take(
     assert "c.env: is not there" in str(image("--env-file", "c.env"))
     monkeypatch.setenv("COMPOSE_ENV_FILES", "a.env,b.env")
     assert image() == "live:2"
+
+
+@pytest.mark.parametrize("source", ["../key", "{above}/key", "link", ".config/key"])
+def test_a_document_gets_files_from_elsewhere_only_if_they_are_named(
+    ctl: Ctl, daemon: FakeDaemon, folder: Path, monkeypatch: pytest.MonkeyPatch, source: str
+) -> None:
+    monkeypatch.setenv("HOME", str(folder))
+    (folder / ".config").mkdir()
+    (folder / "link").symlink_to("../key")
+    source = source.format(above=folder.parent)
+    (key := Path(source).resolve()).write_text("hush")
+    document = json.dumps({"platform": "a", "networks": {"a": {"image": "a", "files": {"/x": {"from": source}}}}})
+    for verb in ("plan", "apply"):
+        assert f"{key} lies outside" in ctl("platform", verb, "-", input=document).stderr
+    assert "hush" not in str(daemon.calls)
+    ctl("platform", "plan", "-", "--files-from", str(key.parent), input=document)
+    assert "hush" in str(daemon.calls)
+
+
+@pytest.mark.parametrize("use", ["env_file: link", "volumes: ['./link:/x']", "secrets: [s]"])
+def test_the_import_names_what_it_takes_from_outside_the_project(ctl: Ctl, folder: Path, use: str) -> None:
+    assert "outside the project" not in ctl("platform", "import", "--border", "edge").stdout
+    (key := folder.parent / "key").write_text("A=b")
+    (folder / "link").symlink_to(key)
+    (folder / "compose.yaml").write_text(f"services: {{a: {{image: a, {use}}}}}\nsecrets: {{s: {{file: link}}}}")
+    assert f"outside the project: {key}." in ctl("platform", "import", "--force").stdout
+
+
+def test_a_project_does_not_choose_where_its_document_is_written(ctl: Ctl, folder: Path) -> None:
+    (folder / "shop.json").symlink_to("../planted")
+    assert "is a link" in ctl("platform", "import", "--border", "edge").stderr
+    assert not (folder.parent / "planted").exists()
+
+
+def test_a_project_adds_no_command_to_those_of_the_report(ctl: Ctl, folder: Path) -> None:
+    (folder / "compose.yaml").write_text("services: {a: {image: a, secrets: [s]}}\nsecrets: {s: {file: x; id}}")
+    assert "secret set shop/s < 'x; id'" in ctl("platform", "import").stdout
