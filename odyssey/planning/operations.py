@@ -133,7 +133,7 @@ class Draft:
         self._controller.setdefault(stage, {})[key] = document
 
     def give(self, participant: str, stages: tuple[str, ...], changes: Mapping[str, Document | None]) -> None:
-        """Let a participant set its documents in the first of `stages` that the transaction has; None deletes."""
+        """Let a participant set its documents in the first of `stages` that the transaction has, else in its last."""
         self._given[participant] = stages, changes
 
     def finish(self, deadline: float) -> TransactionStep:
@@ -145,7 +145,7 @@ class Draft:
         if self._controller:
             participants[CONTROLLER] = self._controller_operation()
         for name, (stages, changes) in self._given.items():
-            stage = next(stage for stage in stages if stage in self._order)
+            stage = next((stage for stage in stages if stage in self._order), self._order[-1])
             participants[name] = {"prepare": None, "stages": {stage: {"changes": changes}}}
         used = {stage for operation in participants.values() for stage in operation["stages"]}
         return TransactionStep(

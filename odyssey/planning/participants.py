@@ -21,8 +21,9 @@ class ParticipantKind:
     """One kind of participant, and what it is given.
 
     `documents` gives, by key, what it has to hold in the state of a snapshot. A plan gives it the difference that each
-    of its transactions makes, in the first of `stages` that the transaction has; where `stages` is empty the plan says
-    itself what comes when. The documents depend on no state documents but those that begin with one of `reads`.
+    of its transactions makes, in the first of `stages` that the transaction has, else in its last one
+    (`odyssey/planning/operations.py` has their orders); where `stages` is empty the plan says itself what comes when.
+    The documents depend on no state documents but those that begin with one of `reads`.
 
     One that is not `required` is left out where it is away, and is not waited for: it never holds up the others.
     """

@@ -103,6 +103,8 @@ async def test_a_new_participant_is_given_its_part_and_holds_up_nobody(orchestra
     await grow(orchestra, "refused")
     assert census.documents["census/shop/app"]["nodes"] == 3, "it went on without"
     census.prepare = willing  # type: ignore[method-assign]
+    await orchestra.serve("removeNode", "fewer", {**APP, "Network": {"name": "app", "Node": {"count": 2}}})
+    assert census.documents["census/shop/app"]["nodes"] == 2
 
     async def hangs(tx: Transaction, stage: str) -> Effect:
         await asyncio.Event().wait()
