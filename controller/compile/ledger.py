@@ -19,7 +19,7 @@ from controller.intent.fabric import Document, IntentRefused, Refusal
 Json = Mapping[str, Any]
 #: Documents and what they compile to.
 Compiled = tuple[Mapping[str, Document], Compilation]
-REVISION_KEY = "revision"  # state document with the highest committed sequence number
+REVISION_KEY = "revision"  # state document with the highest committed sequence number, and what was overruled
 #: In the order in which any transaction has them.  That of the keys of an operation means nothing (RFC 8259, 4).
 STAGES = ("admit", "withdraw", "retire")
 #: Other open transactions of which a prepare compiles each.
@@ -38,6 +38,13 @@ class OpenTransaction:
     changes: Mapping[str, Json | None]
     stages: Mapping[str, Mapping[str, Json | None]]
     done: frozenset[str] = frozenset()
+    overruled: frozenset[str] = frozenset()
+    """The keys that ``given_up`` has taken from it."""
+
+    @property
+    def identity(self) -> str:
+        """Its id alone may come again, after a store was set back."""
+        return f"{self.id}@{self.seq}"
 
     @classmethod
     def of(cls, tx_id: str, seq: int, operation: Json) -> OpenTransaction:
@@ -53,13 +60,16 @@ class OpenTransaction:
         They are reserved for a transaction until it is finished, unless an operator has given it up; it may still be
         repeated then, and must not bring back what was before.
         """
-        if not any(key in keys for changes in self.stages.values() for key in changes):
+        if not (lost := {key for changes in self.stages.values() for key in changes if key in keys}):
             return self
-        stages = {
-            stage: {key: value for key, value in changes.items() if key not in keys}
-            for stage, changes in self.stages.items()
-        }
-        return replace(self, stages=stages)
+
+        def rest(changes: Mapping[str, Any]) -> dict[str, Any]:
+            return {key: value for key, value in changes.items() if key not in lost}
+
+        stages = {stage: rest(changes) for stage, changes in self.stages.items()}
+        return replace(
+            self, dark=rest(self.dark), changes=rest(self.changes), stages=stages, overruled=self.overruled | lost
+        )
 
     def outcomes(self, documents: Mapping[str, Document]) -> Iterator[dict[str, Document]]:
         """Yield the intent as it will be after each stage, the last one also where there is none."""
@@ -95,9 +105,11 @@ class Ledger:
             key: Document(value["document"], value["seq"]) for key, value in state.items() if key != REVISION_KEY
         }
         revision = state.get(REVISION_KEY, {}).get("seq", 0)
+        overruled = state.get(REVISION_KEY, {}).get("overruled", {})
         found = {}
         for one in open_transactions:
-            rest = one.given_up({key for key, document in committed.items() if document.seq > one.seq})
+            newer = {key for key, document in committed.items() if document.seq > one.seq}
+            rest = one.given_up(newer.union(overruled.get(one.identity, ())))
             found[one.id] = replace(rest, done=_done(rest, committed))
         return cls(committed, found, revision, {key: schemas.mark(one.value) for key, one in committed.items()})
 
@@ -202,6 +214,9 @@ class Ledger:
     def changed_state(self, one: OpenTransaction, stage: str) -> dict[str, Json | None]:
         """Return the state documents that the journal keeps for a stage that is in this ledger."""
         state: dict[str, Json | None] = {REVISION_KEY: {"seq": self.revision}}
+        # A document that a newer transaction has deleted leaves no sequence number that would tell it after a restart.
+        if overruled := {other.identity: sorted(other.overruled) for other in self.open.values() if other.overruled}:
+            state[REVISION_KEY] = {"seq": self.revision, "overruled": overruled}
         for key in one.stages.get(stage, {}):
             document = self.committed.get(key)
             state[key] = None if document is None else {"seq": document.seq, "document": document.value}

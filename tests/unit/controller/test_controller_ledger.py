@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from controller.compile import compiler, ledger
 from controller.compile.compiler import Compilation, capacity_refusals, compile_documents
 from controller.compile.ledger import Ledger, OpenTransaction
 from controller.profiles.openvswitch import profile as openvswitch
+from rdmp.participant import fold
 from tests.unit.controller import samples
 
 
@@ -118,7 +120,6 @@ def test_two_threads_compile_two_inventories(monkeypatch: pytest.MonkeyPatch) ->
 def test_a_transaction_that_was_given_up_brings_back_nothing(restarted: bool) -> None:
     """It was decided and could not be carried out; a newer one has changed the same documents since."""
     key, binding = "binding/shop-app-2", samples.binding("shop-app-2", "shop/app", "172.16.20.9", "h3")
-    # What was deleted since is not known after a restart: then the orchestrator compares.
     last = {**binding, "host": "h2"} if restarted else None
     older = OpenTransaction.of("tx-5", 5, {"stages": {"admit": {"changes": {key: binding}}}})
     newer = OpenTransaction.of("tx-6", 6, {"stages": {"admit": {"changes": {key: last}}}})
@@ -128,3 +129,18 @@ def test_a_transaction_that_was_given_up_brings_back_nothing(restarted: bool) ->
         now = Ledger.restored(state, [older])
     again = now.with_stage(now.open["tx-5"], "admit")
     assert again.committed == now.committed and again.digest == now.digest and again.finished("tx-5")
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+def test_the_platform_of_a_start_that_was_given_up_can_be_removed(restarted: bool) -> None:
+    older = joining(5, "dark")
+    older = replace(older, changes=older.stages["admit"])
+    gone = dict.fromkeys({*samples.shop(), *older.dark} - {"inventory"})
+    newer = OpenTransaction.of("tx-6", 6, {"stages": {"retire": {"changes": gone}}})
+    now = committed(samples.shop()).with_stage(older, "admit").prepared(newer)[0].with_stage(newer, "retire")
+    if restarted:
+        state: dict[str, Any] = {key: {"seq": 1, "document": value} for key, value in samples.shop().items()}
+        fold(state, now.changed_state(newer, "retire"))
+        now = Ledger.restored(state, [older]).with_stage(older, "admit")
+    assert not now.compilation.intent.bindings
+    assert not now.prepared(OpenTransaction.of("tx-7", 7, {}))[1].intent.bindings
