@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 
 from odyssey.model.alarm import Alarm, Severity
@@ -35,6 +35,8 @@ def transactions(sight: Sight) -> Iterator[Alarm]:
             nodes = [node for one in these for node in one["starts"]]
             whom += f" to start {named(nodes)}"
             remedy = f"wait, for up to health.deadline; odysseyctl logs {nodes[0]} tells what its program does"
+        elif way := past_a_switch(first, these[0]["state"], awaited):
+            remedy = way
         if absent:
             remedy = f"start what is away; if it never comes back: {given_up(these[0])}"
         yield Alarm(
@@ -50,6 +52,18 @@ def given_up(transaction: Json) -> str:
         return f"odysseyctl tx abort {transaction['id']}"
     decision = "commit" if transaction["state"] == "committed" else "abort"
     return f"odysseyctl tx resolve {transaction['id']} --heuristic {decision} --reason TEXT"
+
+
+def past_a_switch(tx: str, state: str, awaited: Iterable[str]) -> str:
+    """The way out of a decided transaction that waits for controllers; empty for any other. It gives up no agent."""
+    whom = "".join(f" --participant {name}" for name in awaited if is_controller(name))
+    if not whom or state == "preparing":
+        return ""
+    return (
+        "odysseyctl events --topic participant.effect_failed tells what hinders it; if a switch will never take it: "
+        f"{given_up({'id': tx, 'state': state})}{whom}, then correct the inventory or take that switch out of use "
+        "(docs/operations.md, 7)"
+    )
 
 
 def _created(transaction: Json) -> float:

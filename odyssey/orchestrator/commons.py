@@ -15,12 +15,14 @@ import contextlib
 from collections.abc import Iterable, Mapping
 
 from odyssey.config import OrchestratorLimits
+from odyssey.model.transaction_alarms import past_a_switch
 from odyssey.orchestrator.calls import concerns
 from odyssey.orchestrator.discretion import is_foreign
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.work import Work
 from odyssey.planning.builder import ALL_PLATFORMS
 from odyssey.planning.steps import Plan, Step, TransactionStep
+from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
 
 
@@ -48,8 +50,11 @@ def _goes_first(earlier: Work, later: Work) -> bool:
 class Commons:
     """Gives plans their locks in turn, and the common ones step by step to those that have `ALL_PLATFORMS`."""
 
-    def __init__(self, locks: LockTable, limits: OrchestratorLimits, running: Mapping[str, Work]) -> None:
+    def __init__(
+        self, view: StateView, locks: LockTable, limits: OrchestratorLimits, running: Mapping[str, Work]
+    ) -> None:
         """`running` is all work, in the order in which it came."""
+        self._view = view
         self._locks = locks
         self._limits = limits
         self._running = running
@@ -105,12 +110,20 @@ class Commons:
         if work.own:
             raise RpcError("busy", f"it waits for {conflict}")
         if (left := end - asyncio.get_running_loop().time()) <= 0:
-            text = f"{conflict} is still being changed after {self._limits.lock_wait:g} s; repeat later"
+            text = f"{conflict} is still being changed after {self._limits.lock_wait:g} s; {self._remedy(work, names)}"
             raise RpcError("busy", text)
         work.tell({"kind": "message", "text": f"waiting for {conflict}"})
         await self.leave(work)  # whom it waits for may need them to come to an end
         with contextlib.suppress(TimeoutError):
             await self._locks.wait(min(left, self._limits.settle_interval))
+
+    def _remedy(self, work: Work, names: frozenset[str]) -> str:
+        """What helps a call that has waited in vain: to repeat it does not, if it is the cure of what it waits for."""
+        for record in () if work.confined else self._view.unfinished():
+            blocks = record.state == "committed" and not names.isdisjoint(record.objects)
+            if blocks and (way := past_a_switch(record.id, record.state, record.awaited())):
+                return f"repeat it when transaction {record.id} has ended; {way}"
+        return "repeat later"
 
     def changed(self, work: Work) -> None:
         """After a transaction of `work`: if it had what is common, the plans of the others may be wrong about that."""

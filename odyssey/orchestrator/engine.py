@@ -71,7 +71,7 @@ class Engine:
         self._running: dict[str, Work] = {}
         self.started = asyncio.get_running_loop().time()
         self.locks = LockTable(view.held)
-        self._commons = Commons(self.locks, limits, self._running)
+        self._commons = Commons(view, self.locks, limits, self._running)
         self.waits: Mapping[str, Wait] = {}
         """By network, why it is not as wanted yet although nobody works on it."""
         self.waited = Snapshot()

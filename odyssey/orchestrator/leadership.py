@@ -249,12 +249,24 @@ class Leadership:
 
     # In step
 
+    def _in_work(self, name: str, work: frozenset[str]) -> list[TxRecord]:
+        """The transactions that explain what a controller lacks; `work` are those that it says are open.
+
+        A leader that was given up in one does not come to its later stages while a switch refuses an earlier one.
+        It has to stay in step: only by a further transaction can that switch be cured, or taken out of use.
+        """
+        records = self._open()
+        if self._leader is not None and self._leader.name == name:
+            late = (self._view.given_up[tx] for tx in work if tx in self._view.given_up)
+            records += [record for record in late if record.state == "committed"]
+        return [record for record in records if name in record.participants]
+
     async def _judge(self, name: str, digest: str, work: frozenset[str]) -> bool:
         """Tell whether a controller holds what it should; begins to bring it up to date if not."""
         self._expected.refresh()
         if digest == self._expected.digest:
             return True
-        records = [record for record in self._open() if name in record.participants]
+        records = self._in_work(name, work)
         basis = (digest, self._expected.digest, frozenset(record.id for record in records))
         judged, in_step = self._judged.get(name, (None, False))
         if basis != judged or not in_step:
@@ -266,7 +278,7 @@ class Leadership:
         said = await self._hub.call(name, "intent", {}, self._limits.agent_timeout)
         # From here to the choice of what is sent nothing else runs: no transaction can begin in between.
         self._expected.refresh()
-        records = [record for record in self._open() if name in record.participants]
+        records = self._in_work(name, work)
         held: Mapping[str, str] = said["marks"]
         difference = differ(held, self._expected.marks, explained(name, records))
         if not difference:

@@ -10,6 +10,7 @@ from typing import Any
 
 from odyssey.model.naming import network_document
 from odyssey.model.snapshot import Snapshot
+from odyssey.model.transaction_alarms import past_a_switch
 from odyssey.model.waits import Cause, Wait
 from odyssey.orchestrator.calls import Call
 from odyssey.orchestrator.steps import Outcome
@@ -231,6 +232,8 @@ class End:
             return cls("failed", {**error, "refused": outcome.refused}, outcome.avoid)
         if not record.finished:
             text = f"{title}: decided, but {', '.join(record.missing())} did not confirm yet; it is repeated until done"
+            if way := past_a_switch(record.id, record.state, record.awaited()):
+                text += f"; {way}"
             return cls("pending", {"code": "pending", "message": text, "transaction": record.id})
         return None
 

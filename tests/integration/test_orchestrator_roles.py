@@ -251,7 +251,7 @@ async def test_a_call_that_waits_names_no_other_platform(held: str, told: str | 
     locks, work = LockTable(frozenset), Work(Mock(), Mock(), lambda platform: platform == "shop")
     locks.take([held], "of-the-bank")
     with pytest.raises(RpcError, match=f"^{told or held} is still being changed"):
-        await Commons(locks, LIMITS, {}).wait(work, frozenset([held]), 0)
+        await Commons(Mock(), locks, LIMITS, {}).wait(work, frozenset([held]), 0)
 
 
 async def test_a_misspelt_name_is_guessed_only_for_those_who_may_see_the_right_one(orchestra: Orchestra) -> None:

@@ -227,7 +227,7 @@ def test_an_old_journal_keeps_nodes_that_have_gone_and_lacks_new_ones() -> None:
     old = {**sight().agents, "h1": {"nodes": {**observed("h1")["nodes"], "shop-app-2": {"committed": True}}}}
     found = one(sight(agents=old))
     assert (found.subject, found.text.partition("keeps ")[2][:10]) == ("strays/h1", "shop-app-2")
-    stops = {"id": "c.1", "participants": ["h1"], "awaited": [], "created": "2026-01-01T00:00:00Z"}
+    stops = {"state": "aborted", "id": "c.1", "participants": ["h1"], "awaited": [], "created": "2026-01-01T00:00:00Z"}
     assert not any(it.subject == "strays/h1" for it in alarms_of(sight(agents=old, transactions=[stops])))
     lacking = alarms_of(sight(agents={**sight().agents, "h2": {"nodes": {}}}))
     assert "journal/h2" in {it.subject for it in lacking}
@@ -313,6 +313,9 @@ def test_a_transaction_that_waits_is_told_with_whom_it_waits_for() -> None:
     gone = one(sight(transactions=[waiting("c.1", 90, "h9")]))
     assert gone.text == "transaction c.1 waits for h9, not connected: h9"
     assert "odysseyctl tx resolve c.1 --heuristic abort --reason TEXT" in gone.remedy
+    stuck = waiting("c.1", 90, "controller", "h1")
+    assert "--reason TEXT --participant controller, then" in one(sight(transactions=[stuck])).remedy
+    assert "resolve" not in one(sight(transactions=[{**stuck, "state": "preparing"}])).remedy
 
 
 def test_netconf() -> None:
