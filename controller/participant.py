@@ -11,7 +11,7 @@ from typing import Any
 import schemas
 from controller.answers.queries import Queries
 from controller.cables.discovery import Discovery
-from controller.compile.compiler import Compilation, OpenPorts, spare_refusals
+from controller.compile.compiler import Compilation, OpenPorts, new_notes, spare_refusals
 from controller.compile.ledger import Ledger, OpenTransaction
 from controller.intent.fabric import IntentRefused
 from controller.switches.channel import ChannelError
@@ -92,7 +92,9 @@ class ControllerParticipant(Participant):
             raise Refused("; ".join(failed.values()))
         if not one.dark and one.stages.keys() == {"admit"}:  # no node has to start, so the decision is near
             self._near = {tx.id: outcome}
-        return Effect(detail={"entries": self._counts()})
+        # Some hold only between two transactions of a call, which is not to tell those.
+        notes = {"notes": new_notes(before.compilation, outcome), "endedNotes": new_notes(outcome, before.compilation)}
+        return Effect(detail={"entries": self._counts(), **(notes if any(notes.values()) else {})})
 
     def _prepared(self, tx: Transaction, one: OpenTransaction, ports: OpenPorts | None) -> tuple[Ledger, Compilation]:
         """As ``Ledger.prepared``.  What is decided already may take the entries that are kept for repairs."""

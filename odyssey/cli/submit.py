@@ -247,6 +247,9 @@ def _show(app: App, answer: Mapping[str, Any]) -> None:
     for item in transactions:
         for participant, text in (item.get("degraded") or {}).items():
             app.out.note(f"degraded on {participant}: {text}")
+    for switch, texts in sorted(answer.get("notes", {}).items()):
+        for text in texts:
+            app.out.note(f"{switch}: {text}.")
     state, index = answer["state"], answer["index"]
     if state == "done" and not transactions:
         app.out.line(f"nothing to change; the state is at index {index}")

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -10,6 +11,8 @@ from odyssey.orchestrator.work import MayHearOf
 from odyssey.state.view import StateView
 
 _WITHHELD = "(not shown: it may tell of another platform)"
+_PLATFORMS = re.compile(r"([\w-]+)/[\w-]+(?![\w/.-])")
+"""Finds the platform of each network that the note of a switch names, as in `service/shop/app`."""
 
 
 def is_foreign(lock: str, may_hear_of: MayHearOf) -> bool:
@@ -38,4 +41,9 @@ def discreet(answer: Mapping[str, Any], view: StateView, may_hear_of: MayHearOf)
         told["plan"] = {**plan, "locks": [one for one in plan["locks"] if not is_foreign(one, may_hear_of)]}
     if transactions := answer.get("transactions"):
         told["transactions"] = list(map(shown, transactions))
+    if notes := answer.get("notes"):
+        told["notes"] = {
+            switch: [text for text in texts if all(map(may_hear_of, _PLATFORMS.findall(text)))]
+            for switch, texts in notes.items()
+        }
     return told

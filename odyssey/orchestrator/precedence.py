@@ -68,6 +68,8 @@ class Precedence:
         if outcome.record.state == "aborted" and outcome.record.reason == _REASON:
             await self._give_way(work)
             return OUTDATED
+        if outcome.record.state == "committed":
+            work.notes.update(outcome.notes)
         return End.after(step.title, outcome) or (OUTDATED if not last and work.outdated else None)
 
     async def drain(self, work: Work, step: DrainStep | LingerStep, lost: Callable[[], Container[str]]) -> None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from typing import Any
 
 from odyssey.deciding.outlook import Left
-from odyssey.model.naming import CONTROLLER
+from odyssey.model.naming import CONTROLLER, is_controller
 from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.couriers import Couriers
 from odyssey.orchestrator.images import Images
@@ -42,11 +42,13 @@ class Outcome:
 
     `avoid` are the hosts and standby nodes that kept it from being committed, and why: without them it may succeed.
     `refused` tells whether a host tried its part and could not do it: nobody was only away.
+    `notes` tells by switch and text whether a note for the operator begins or ends (False) with its commit.
     """
 
     record: TxRecord
     avoid: Mapping[str, str] = dataclasses.field(default_factory=dict)
     refused: bool = False
+    notes: Mapping[tuple[str, str], bool] = dataclasses.field(default_factory=dict)
 
 
 class StepRunner:
@@ -86,6 +88,7 @@ class StepRunner:
         progress({"kind": "tx", **told, "state": "preparing", "participants": waiting})
         avoid: dict[str, str] = {}
         refusals: list[str] = []
+        notes: dict[tuple[str, str], bool] = {}
         ended: TxRecord | None = None
         loop = asyncio.get_running_loop()
         stale = loop.time() + STALE_SECONDS
@@ -96,6 +99,7 @@ class StepRunner:
             self._naming.hear(news, record)
             avoid.update(_in_the_way(news, record))
             refusals.extend(_tried(news))
+            notes.update(_noted(news))
             if ended is None:  # later, its number may be that of a step of another plan
                 _tell(news, told, progress)
 
@@ -110,7 +114,7 @@ class StepRunner:
         progress({"kind": "tx", **told, "state": state, "reason": ended.reason})
         if not own:  # what odysseyd wants itself is decided anew
             avoid.update(self._leadership.lost_in(ended))
-        return Outcome(ended, avoid if ended.state == "aborted" else {}, refused=bool(refusals))
+        return Outcome(ended, avoid if ended.state == "aborted" else {}, bool(refusals), notes)
 
     async def may_succeed(self, record: TxRecord) -> bool:
         """Tell whether an aborted transaction may succeed once more, without a controller or odyssey-names."""
@@ -254,6 +258,14 @@ def _tried(news: TxProgress) -> list[str]:
     if news.kind != "vote" or name is None or reason in ("yes", INTERRUPTED):
         return []
     return [] if reserved_role(name) in PARTICIPANTS or reason.startswith(f"host {name}: {OUT_OF_ORDER}") else [name]
+
+
+def _noted(news: TxProgress) -> Iterator[tuple[tuple[str, str], bool]]:
+    """The `notes` of an `Outcome` that a controller tells with its vote, if this news is one."""
+    detail = news.detail if news.kind == "vote" and is_controller(news.participant or "") else None
+    for field, begins in (("notes", True), ("endedNotes", False)):
+        for switch, texts in (detail or {}).get(field, {}).items():
+            yield from (((switch, str(text)), begins) for text in texts)
 
 
 def _tell(news: TxProgress, told: Mapping[str, Any], progress: Progress) -> None:

@@ -66,6 +66,8 @@ class Work:
     """Nodes that it has waited for, each with the transaction that changed it last."""
     gave_way: int = 0
     """How often it has let urgent repairs go first."""
+    notes: dict[tuple[str, str], bool] = field(default_factory=dict)
+    """Those of the `Outcome` of each transaction that it has committed."""
     history: list[Mapping[str, Any]] = field(default_factory=list)
 
     @property
@@ -164,6 +166,8 @@ class Work:
         }  # fmt: skip
         if error is not None:
             answer["error"] = error
+        for switch, text in filter(self.notes.get, self.notes):
+            answer.setdefault("notes", {}).setdefault(switch, []).append(text)
         return answer
 
     async def watch(self, listener: Listener) -> Mapping[str, Any]:

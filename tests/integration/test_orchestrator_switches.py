@@ -14,8 +14,10 @@ import pytest
 
 from controller.entries.changes import Change
 from controller.switches.channel import ChannelError
+from odyssey.orchestrator.discretion import discreet
 from odyssey.orchestrator.steps import Outcome
 from odyssey.orchestrator.work import End
+from odyssey.state.view import StateView
 from rdmp.participant import Effect, Transaction
 from rdmp.records import TxRecord
 from rdmp.rpc import RpcError
@@ -120,3 +122,20 @@ def test_the_call_that_a_controller_does_not_confirm_names_the_way_too() -> None
     parts = {"controller-2": {"stages": {"admit": {"changes": None}}}}
     record = TxRecord(id="c.1", seq=1, epoch=1, revision=1, state="committed", participants=parts, stages=("admit",))
     assert "--participant controller-2" in str(End.after("start", Outcome(record)))
+
+
+async def test_an_apply_tells_the_notes_of_switches_that_its_plan_does(orchestra: Orchestra) -> None:
+    platform = shop()
+    platform["document"]["networks"]["app"] |= {"subnet6": "fd00:20::/64"}
+    platform["document"]["networks"]["app"]["service"]["address6"] = "fd00:20::1"
+    for service, system in (("setInventory", inventory()), ("addPlatform", platform)):
+        answers = [await orchestra.serve(service, service, system, dryRun=dry) for dry in (True, False)]
+        planned, done = ({name: sorted(texts) for name, texts in one["notes"].items()} for one in answers)
+        assert planned and done == planned
+    assert "notes" not in await orchestra.serve("removeNode", "fewer", ONE_NODE)
+
+
+def test_notes_of_switches_name_no_other_platform() -> None:
+    own = ["service/shop/app: a UDP server", "some can open connections (docs/security.md, Forged answers)"]
+    foreign = ["service/bank/db: a UDP server", "whoever bank/db reaches", "network bank/db: VLAN 4000"]
+    assert discreet({"notes": {"sw1": own + foreign}}, StateView(), "shop".__eq__) == {"notes": {"sw1": own}}

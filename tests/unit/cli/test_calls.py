@@ -147,6 +147,11 @@ def test_the_call_that_is_made(
     assert "done: 1 transaction committed; the state is at index 42" in result.stdout
 
 
+def test_an_apply_prints_the_notes_of_switches(ctl: Ctl, daemon: FakeDaemon, document: str) -> None:
+    daemon.answers["service.call"] = {**DONE, "notes": {"sw1": ["ICMP errors are dropped"]}}
+    assert "sw1: ICMP errors are dropped." in ctl("platform", "apply", document).stderr
+
+
 def test_what_did_not_go_as_it_should_is_told_with_the_answer(ctl: Ctl, daemon: FakeDaemon) -> None:
     degraded = {**TX, "degraded": {"h2": "node shop-app-1 was killed"}}
     daemon.answers.update({"service.call": {**DONE, "transactions": [degraded]}, "node.show": NODE})
