@@ -127,10 +127,7 @@ def _value(said: Mapping[str, Any], name: str, project: Project) -> bytes:
         except (OSError, ValueError) as error:
             text = f"cannot read {said['file']}, which has secret {name}: {getattr(error, 'strerror', error)}"
             raise Failure(text, Exit.REFUSED) from error
-    if "environment" in said:
-        return checked(project.variables.get(said["environment"], "").encode(), f"variable {said['environment']}")
-    text = f"the compose files do not tell the value of secret {name}: leave --secrets out, and set it yourself"
-    raise Failure(text, Exit.REFUSED)
+    return checked(project.variables.get(said["environment"], "").encode(), f"variable {said['environment']}")
 
 
 def _only_border(app: App, project: Project) -> str | None:

@@ -77,7 +77,9 @@ def imported(project: Project, look: Look, options: Options) -> Imported:
     document = {"platform": tidy(project.name), "networks": networks}
     _refused(document, drafts)
     secrets = {name: said for draft in (*drafts.values(), *jobs.values()) for name, said in draft.secrets.items()}
-    return Imported(document, _report(project, drafts, jobs, talks, secrets), secrets)
+    told = {name: said for name, said in secrets.items() if "file" in said or "environment" in said}
+    left = {name: said for name, said in secrets.items() if not (options.secrets and name in told)}
+    return Imported(document, _report(project, drafts, jobs, talks, left), told)
 
 
 def _sorted(document: Json) -> Json:
@@ -152,7 +154,7 @@ def _report(
 ) -> Report:
     notes = [*_about_files(project), *(note for draft in (*drafts.values(), *jobs.values()) for note in draft.notes)]
     options = next(iter(drafts.values())).options
-    steps = [_to_set(f"{tidy(project.name)}/{name}", said) for name, said in secrets.items() if not options.secrets]
+    steps = [_to_set(f"{tidy(project.name)}/{name}", said) for name, said in secrets.items()]
     steps += dict.fromkeys(step for draft in (*drafts.values(), *jobs.values()) for step in draft.steps)
     if built := sorted({draft.built for draft in drafts.values()} - {""}):
         steps.insert(0, f"docker compose build && docker save {shlex.join(built)} | odysseyctl image load -")

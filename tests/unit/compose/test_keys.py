@@ -155,3 +155,10 @@ def test_a_check_of_the_dockerfile_that_is_not_run_is_told(check: str, said: str
 
 def test_the_delay_of_an_update_is_told_as_left_out() -> None:
     assert "update_config.delay: left out" in told("deploy: {update_config: {delay: 10s}}", Kind.CHANGED)
+
+
+def test_an_external_secret_is_left_to_do_while_the_others_are_set() -> None:
+    text = "secrets: {a: {file: a.txt}, b: {external: true}}\nservices: {web: {image: demo, secrets: [a, b]}}"
+    found = made(text, Options(secrets=True))
+    assert list(found.secrets) == ["a"]
+    assert [step.split()[3] for step in found.report.steps if "secret set" in step] == ["shop/b"]
