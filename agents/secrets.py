@@ -17,6 +17,7 @@ import stat
 import threading
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from agents.files import write_once
 from agents.spec import NodeSpec
@@ -115,8 +116,7 @@ class Secrets:
                 folder.mkdir(mode=0o700, exist_ok=True)
                 (folder / f".{spec.platform}").touch()  # whose they are: the name of a node does not tell
                 for path, value in values.items():
-                    # The folder is closed to all on the host; in the container its user is not known here.
-                    write_once(path, value, 0o444)
+                    _copy(path, value, spec.container.get("secretFiles", {}).get(path.name, {}))
         return {inside: folder / name for name, inside in spec.secrets.items()}
 
     def _require_room(self, platform: str, values: Mapping[Path, bytes]) -> None:
@@ -174,6 +174,25 @@ class Secrets:
         if len(value) > SIZE_LIMIT:
             raise SecretError(f"secret {name}: {path} is larger than {SIZE_LIMIT} bytes")
         return value
+
+
+def _copy(path: Path, value: bytes, said: Mapping[str, Any]) -> None:
+    """Write a value with the mode and owner that are `said` of it."""
+    # The folder is closed to all on the host; in the container its user is not known here.
+    mode = int(said.get("mode", "0444"), 8)
+    owner = int(said.get("uid", os.geteuid())), int(said.get("gid", os.getegid()))
+    if path.exists() and stat.S_IMODE(path.stat().st_mode) != mode:
+        path.unlink()  # without CAP_FOWNER the mode of another's file cannot be changed
+    write_once(path, value, mode)
+    found = path.stat()
+    if (found.st_uid, found.st_gid) != owner:
+        try:
+            os.chown(path, *owner)
+        except PermissionError as error:
+            raise SecretError(
+                f"secret {path.name}: the agent may not give it to {owner[0]}:{owner[1]};"
+                " its unit has to allow CAP_CHOWN and @chown, as that of the package does"
+            ) from error
 
 
 def _unfit(status: os.stat_result) -> str | None:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import posixpath
 import re
+import stat
 from collections.abc import Collection, Mapping
 from typing import Any
 
@@ -397,6 +398,19 @@ def secrets(draft: Draft, value: list[Json]) -> None:
             continue
         draft.document.setdefault("secrets", {})[name] = target
         draft.secrets[name] = draft.project.resources["secrets"][item["source"]]
-        if said := ", ".join(key for key in ("uid", "gid", "mode") if key in item):
-            draft.changed("secrets", f"{item['source']}: {said}: left out: every user in the node may read the file")
+        if said := _access(draft, item):
+            draft.document.setdefault("secretFiles", {})[name] = said
     draft.taken("secrets")
+
+
+def _access(draft: Draft, item: Json) -> Json:
+    """Mode and owner of a secret: all or none, for the mode alone would shut its owner out."""
+    ids = {key: str(item[key]) for key in ("uid", "gid") if key in item}
+    mode = {"mode": _mode(item["mode"])} if "mode" in item else {}
+    if not all(map(str.isdecimal, ids.values())) or not re.fullmatch("0[0-7]{3}", mode.get("mode", "0444")):
+        text = "uid and gid have to be numbers, and mode like 0400; every user in the node may read the file"
+        draft.impossible("secrets", f"{item['source']}: {text}")
+        return {}
+    if mode and not ids and not int(mode["mode"], 8) & stat.S_IROTH:
+        draft.guessed("secrets", f"{item['source']}: only root may read it; for another user say uid")
+    return {**mode, **{key: int(number) for key, number in ids.items()}}

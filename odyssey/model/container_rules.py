@@ -143,6 +143,9 @@ def _within(place: str, folder: str) -> bool:
 
 
 def _file_faults(network: Network) -> Iterator[Fault]:
+    for name in sorted(network.container.get("secretFiles", {}).keys() - network.secrets.keys()):
+        expected = f'a name of its "secrets": {", ".join(sorted(network.secrets)) or "it has none"}'
+        yield fault(network_path(network.name, "secretFiles", name), name, expected)
     size = sum(map(_size, network.container.get("files", {}).values()))
     if size > FILES_LIMIT:
         expected = f"at most {FILES_LIMIT} bytes together; what is larger belongs into the image or a volume"

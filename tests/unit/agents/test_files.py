@@ -172,6 +172,18 @@ def test_a_secret_is_copied_and_forgotten(secrets: Secrets, tmp_path: Path) -> N
     assert list((tmp_path / "target").iterdir()) == []
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_secret_has_the_mode_and_owner_that_are_said_whatever_lay_there(secrets: Secrets, tmp_path: Path) -> None:
+    def placed(**said: object) -> tuple[int, int, int]:
+        found = secrets.place(spec(secrets={"key": "/key"}, container={"secretFiles": {"key": said}}))["/key"].stat()
+        return found.st_mode & 0o777, found.st_uid, found.st_gid
+
+    _secret(tmp_path, "key")
+    assert placed(mode="0440", uid=7) == (0o440, 7, 0)
+    assert placed(mode="0440", gid=8) == (0o440, 0, 8)
+    assert placed() == (0o444, 0, 0)
+
+
 def test_the_secrets_of_one_platform_leave_room_for_others(
     secrets: Secrets, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -307,9 +307,12 @@ def test_configs_and_secrets() -> None:
     assert "odysseyctl secret set shop/db-key < key.txt" in found.report.steps
 
 
-def test_owner_and_mode_of_a_secret_are_not_dropped_without_a_word() -> None:
+def test_owner_and_mode_of_a_secret_come_along_together_or_not_at_all() -> None:
     text = "secrets: {a: {file: a.txt}}\nservices:\n  web: {image: demo, secrets: [{source: a, uid: '7', mode: 0400}]}"
-    assert any(note.text.startswith("a: uid, mode: left out") for note in made(text).report.of(Kind.CHANGED))
+    assert networks(text)["web"]["secretFiles"] == {"a": {"mode": "0400", "uid": 7}}
+    named = made(text.replace("'7'", "www"))
+    assert "secretFiles" not in named.document["networks"]["web"] and named.report.of(Kind.IMPOSSIBLE)
+    assert any("only root" in note.text for note in made(text.replace("uid: '7',", "")).report.of(Kind.GUESSED))
 
 
 def test_secrets_that_are_called_nearly_the_same_stay_apart() -> None:

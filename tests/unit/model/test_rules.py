@@ -100,6 +100,7 @@ SINGLE: list[tuple[str, Change, str, str]] = [
         "which is a file",
     ),
     ("neighbours", setting("db", stateful={"volume": "/run/odyssey"}), "db.stateful.volume", "neighbours file"),
+    ("the mode of no secret", setting("db", secretFiles={"a": {"mode": "0400"}}), "db.secretFiles.a", "db-password"),
     ("a secret over hosts", setting("db", secrets={"a": "/etc/hosts"}), "db.secrets.a", "apart from /etc/hosts"),
     ("a volume over proc", setting("db", stateful={"volume": "/proc"}), "db.stateful.volume", "container engine"),
     ("a volume in sys", setting("db", stateful={"volume": "/sys/fs/x"}), "db.stateful.volume", "apart from /sys"),
