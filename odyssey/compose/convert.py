@@ -14,7 +14,7 @@ import schemas
 from odyssey.compose.draft import Draft, Json, Options, tidy
 from odyssey.compose.errors import ComposeError
 from odyssey.compose.files import Look
-from odyssey.compose.finish import checked, memory, outbound, pulled, renamed
+from odyssey.compose.finish import checked, memory, outbound, pulled, renamed, sshd
 from odyssey.compose.health import awaited
 from odyssey.compose.images import full
 from odyssey.compose.jobs import give_jobs
@@ -70,6 +70,7 @@ def imported(project: Project, look: Look, options: Options) -> Imported:
         of_image(draft)
         renamed(draft, drafts.values())
         checked(draft, talks)
+        sshd(draft, talks)
         outbound(draft)
     halves(drafts.values())
     pulled(drafts.values(), {full(draft.built) for draft in (*drafts.values(), *jobs.values())})
@@ -176,7 +177,8 @@ def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
     """What plans without a word, and is hardly what anybody wants."""
     keys = dict.fromkeys(where for one in drafts.values() for where, text in one.texts.items() if _KEY.search(text))
     if keys:
-        yield f'A private key is in {", ".join(keys)}, for all who may see the document: make it one of "secrets"'
+        text = f'A private key is in {", ".join(keys)}, for all who may see the document: make it one of "secrets", '
+        yield text + "with mode and uid if its program refuses a key that all may read (docs/secrets.md)"
     if plain := ", ".join(
         f"{one.network} ({where})" for one in drafts.values() for where, text in one.texts.items()
         if any(pattern.search(text) for pattern in (_IN_URL, _IN_OPTION, _IN_SETTING))

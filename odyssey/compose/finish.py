@@ -29,6 +29,7 @@ _PLACED = re.compile(r"HOST|SERVER|ADDR|UR[LI]$|ENDPOINT|NODES?$|SEEDS?$", re.IG
 """Variables that say where something is, and not what."""
 _TOOL = re.compile(r"(.*/)?((ba|da|a)?sh|sleep|tail|crond?|.*\.sh)")
 """Programs with which the image of a database often runs as something else, such as its backup."""
+_HOST_KEY = re.compile(r".*/ssh_host_\w+_key")
 
 
 def memory(draft: Draft) -> None:
@@ -79,6 +80,23 @@ def checked(draft: Draft, talks: Talks) -> None:
         if others:
             text = f"healthy when port {port} accepts connections; if that one may stay closed, write another into"
             draft.guessed("healthcheck", f'{text} "health"')
+
+
+def sshd(draft: Draft, talks: Talks) -> None:
+    """What OpenSSH needs. Its port is open without it too, so no health check tells."""
+    document = draft.document
+    if document.get("user", "0").partition(":")[0] not in ("0", "root"):
+        return  # then it neither calls chroot nor minds the mode of root's files
+    keys = [("volumes", path, file) for path, file in document.get("files", {}).items() if _HOST_KEY.fullmatch(path)]
+    for name, path in document.get("secrets", {}).items():
+        if _HOST_KEY.fullmatch(path):
+            keys.append(("secrets", path, document.setdefault("secretFiles", {}).setdefault(name, {})))
+    for key, path, said in keys:
+        if "mode" not in said:
+            said["mode"] = "0400"
+            draft.guessed(key, f"{path}: mode 0400, for OpenSSH as root ignores a key that others may read")
+    if (keys or "22/tcp" in talks.ports[draft.name].ports) and "SYS_CHROOT" not in document.get("capabilities", ()):
+        draft.guessed("cap_add", "if it runs OpenSSH, that resets every connection until you say cap_add: [SYS_CHROOT]")
 
 
 def _called(draft: Draft) -> None:

@@ -169,3 +169,17 @@ def test_the_alias_of_a_link_is_not_lost_without_a_word(link: str, lost: bool) -
     text = f"links: ['{link}']\n  carbon: {{image: carbon, expose: [2003]}}"
     assert ("links: the alias graphite does not resolve" in told(text, Kind.GUESSED)) is lost
     assert ("links" in told(text, Kind.TAKEN)) is not lost
+
+
+def test_a_host_key_of_openssh_is_roots_alone_where_root_reads_it() -> None:
+    key = "/etc/ssh/ssh_host_rsa_key"
+    bound = f"volumes: ['./k:{key}', './k:{key}.pub']"
+    assert [file.get("mode") for file in service(bound, k="x")["files"].values()] == ["0400", None]
+    assert "mode" not in service(f"user: git\n    {bound}", k="x")["files"][key]
+    secret = f"secrets: [{{source: k, target: {key}}}]\nsecrets: {{k: {{file: k}}}}"
+    assert service(secret)["secretFiles"] == {"k": {"mode": "0400"}}
+
+
+def test_a_server_of_ssh_is_told_of_the_capability_that_it_lacks() -> None:
+    assert "SYS_CHROOT" in told("ports: ['2222:22']", Kind.GUESSED)
+    assert "SYS_CHROOT" not in told("ports: ['2222:22']\n    cap_add: [SYS_CHROOT]", Kind.GUESSED)
