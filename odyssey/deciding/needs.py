@@ -63,7 +63,8 @@ def unstarted(outlook: Outlook, network: Network) -> Wait | None:
     state = outlook.state
     for key in sorted(network.ordered & outlook.new) if network.key in outlook.new else ():
         wanted = key.startswith(f"{network.platform}/") and state.networks[key].count
-        if wanted and f"{key}/{state.rollout(key).wanted}" not in outlook.refused:
+        # A start that was aborted, or failed without blame, is among the refused too, and is tried again soon.
+        if wanted and outlook.refused.get(f"{key}/{state.rollout(key).wanted}", Tries()).cause is Cause.OTHER:
             return Wait(f"no node of {key} has started yet, which it needs")
     return None
 

@@ -312,10 +312,11 @@ async def test_only_what_hosts_lack_is_told_as_a_lack_of_room(
     assert alarm.remedy.startswith("make room" if lacking == "room" else "mend what that names")
 
 
-async def test_the_order_of_starts_outlives_a_first_apply_that_failed(world: World) -> None:
+@pytest.mark.parametrize("blamed", [True, False])
+async def test_the_order_of_starts_outlives_a_first_apply_that_failed(world: World, blamed: bool) -> None:
     app, lb = network(2, dependsOn={"db": opening(80)}), network(3, dependsOn={"app": opening(80)})
     await world.call("setInventory", "inventory", {"document": inventory(3)})
-    world.runner.fate, world.runner.refuses = lambda title: "aborted" if "shop-app-" in title else "done", True
+    world.runner.fate, world.runner.refuses = lambda title: "aborted" if "shop-app-" in title else "done", blamed
     shop = platform({"db": network(1), "app": app, "lb": lb})
     assert (await world.call("addPlatform", "first", {"document": shop}))["state"] == "failed"
     for _ in range(3):
@@ -323,7 +324,7 @@ async def test_the_order_of_starts_outlives_a_first_apply_that_failed(world: Wor
     assert list(world.hosts()) == ["shop-db-1"]
     assert world.decider.waits["shop/lb"] == "no node of shop/app has started yet, which it needs"
     world.runner.fate = lambda title: "done"
-    world.decider._tries.clear()
+    world.decider.resume()
     for _ in range(3):
         await world.decide()
     assert sorted(world.hosts()) == ["shop-app-1", "shop-db-1", "shop-lb-1"]
