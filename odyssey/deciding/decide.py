@@ -21,9 +21,10 @@ from odyssey.deciding.needs import (
     unsettled_home,
     unstarted,
 )
-from odyssey.deciding.outlook import Outlook, Tries
+from odyssey.deciding.outlook import Outlook
 from odyssey.deciding.places import switch_goals
 from odyssey.deciding.rollouts import turn
+from odyssey.deciding.starts import LOOK_AGAIN, given_up, may_start, patience_for
 from odyssey.deciding.verdicts import Kind, needed_here, spared, verdict
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.ipam import usable
@@ -57,12 +58,6 @@ STEADY_SECONDS = 1.0
 """How long a host has to be connected until anything is begun on it: one whose connection flaps would only fail it."""
 WARNING_SECONDS = 120.0
 """By how much a drain may begin later for a node that could not be told of it: its disk may be full for good."""
-
-PAUSES = (0.0, 10.0, 20.0, 40.0)
-"""Seconds to wait after one, two ... failures in a row until another node of the same revision is started."""
-
-LOOK_AGAIN = 5.0
-"""Seconds until it is looked again whether there is room for a node by now."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,8 +129,7 @@ def decide(outlook: Outlook) -> Decisions:
             )  # fmt: skip
             goals.append(Decision(goal, coming.reason or f"all nodes of {key} are as wanted", f"rollout {key}"))
             continue
-        if due_tasks(outlook, network) and awaited(outlook, network) is None:
-            goals.append(_tasks(outlook, network))
+        goals += _tasks(outlook, network)
         step = move(members, terms_of(outlook, network))
         if step.start and (why := unstarted(outlook, network)) is not None:
             waits[key] = why
@@ -144,14 +138,15 @@ def decide(outlook: Outlook) -> Decisions:
         if (why := _waits(outlook, network, members, step)) is not None:
             waits[key] = why
     goals += _closed(outlook)
-    return Decisions(tuple(goals), waits, dict(_given_up(outlook)), frozenset(_held(outlook)), needed)
+    return Decisions(tuple(goals), waits, dict(given_up(outlook)), frozenset(_held(outlook)), needed)
 
 
-def _tasks(outlook: Outlook, network: Network) -> Decision:
+def _tasks(outlook: Outlook, network: Network) -> Iterator[Decision]:
     """The tasks of a revision run before anything is replaced."""
     number = outlook.state.rollout(network.key).to
-    reason = f"before revision {number} is admitted"
-    return Decision(TaskGoal(network.platform, network.name, (), reason, number), reason, f"tasks {network.key}")
+    if due_tasks(outlook, network) and awaited(outlook, network) is None and may_start(outlook, network.key, number):
+        reason = f"before revision {number} is admitted"
+        yield Decision(TaskGoal(network.platform, network.name, (), reason, number), reason, f"tasks {network.key}")
 
 
 def _held(outlook: Outlook) -> Iterator[str]:
@@ -176,7 +171,7 @@ def _waits(outlook: Outlook, network: Network, members: Sequence[Member], step: 
         if tried.count >= HELD:
             held = f"{HELD} nodes in a row failed, and no further one is tried until somebody says so"
             return Wait(f"{held} (odysseyctl deciding resume): {tried.reason}", Cause.GIVEN_UP)
-        if refused is None and tried.count and not _may_start(outlook, key, revision):
+        if refused is None and tried.count and not may_start(outlook, key, revision):
             return Wait(f"the next node is started after a pause, for {tried.count} failed: {tried.reason}")
         if refused is not None:
             return Wait(refused.reason, refused.cause)
@@ -378,20 +373,11 @@ def _goals(outlook: Outlook, network: Network, step: Move) -> Iterator[Decision]
         return  # volume or address is in use until the old node has ended
     free = iter(fresh(state, network, sum(step.start.values())))
     for revision, count in sorted(step.start.items(), reverse=True):
-        if _may_start(outlook, key, revision):
-            reason, patience = _cause(outlook, network), _patience(outlook, network, revision)
+        if may_start(outlook, key, revision):
+            reason, patience = _cause(outlook, network), patience_for(outlook, network, revision)
             for ordinal in islice(free, count):  # each by itself: the first that is ready serves first
                 name = node_name(*names, ordinal)
                 yield Decision(StartGoal(*names, (name,), reason, revision, patience), reason, f"start {name}")
-
-
-def _patience(outlook: Outlook, network: Network, revision: int) -> int:
-    """Each start on data has twice the time of the one that failed: a recovery that is cut short begins again.
-
-    Not a revision that has yet to prove itself: its undo would wait for that.
-    """
-    proven = network.stateful and revision == outlook.state.rollout(network.key).safe
-    return 1 << outlook.tried(network.key, revision).count if proven else 1
 
 
 def _is_bound(outlook: Outlook, key: str) -> bool:
@@ -421,14 +407,6 @@ def _left_behind(outlook: Outlook, key: str) -> list[str]:
     return [node.name for node in outlook.state.left_behind() if node.key == key]
 
 
-def _may_start(outlook: Outlook, key: str, revision: int) -> bool:
-    """Whether the pause is over that follows the failures of a revision."""
-    tried, refused = outlook.tried(key, revision), outlook.refused.get(f"{key}/{revision}", Tries())
-    if outlook.now - refused.at < LOOK_AGAIN:
-        return False
-    return tried.count < HELD and (not tried.count or outlook.now - tried.at >= PAUSES[tried.count - 1])
-
-
 def _cause(outlook: Outlook, network: Network) -> str:
     """Why nodes come, for people: what speaks against those that stand."""
     count, admitted = outlook.state.networks[network.key].count, len(outlook.state.admitted(network.key))
@@ -441,14 +419,6 @@ def _cause(outlook: Outlook, network: Network) -> str:
         ready = len(outlook.state.standby(network.key))
         return f"{network.key} has {ready} of {plural(network.scale.standby, 'standby node')}"
     return f"{network.key} has {admitted} of {plural(count, 'node')}"
-
-
-def _given_up(outlook: Outlook) -> Iterator[tuple[str, str]]:
-    """Nodes that are being started from a revision that nobody wants by now."""
-    for node in outlook.state.pending.values():
-        rollout = outlook.state.rollout(node.key)
-        if node.key in outlook.state.networks and node.revision not in (rollout.wanted, rollout.safe):
-            yield node_document(node.name), f"revision {rollout.wanted} of {node.key} is wanted by now"
 
 
 def _drained(outlook: Outlook, network: Network) -> Iterator[Decision]:

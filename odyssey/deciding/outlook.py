@@ -103,6 +103,8 @@ class Outlook:
     """Networks that came while this odysseyd leads, and have never had a node."""
     outages: Mapping[str, float] = field(default_factory=dict)
     """By network, the last look before this one at which most of its nodes were ill."""
+    doomed: frozenset[str] = frozenset()
+    """Networks that a call waits to remove."""
 
     @property
     def date(self) -> float:

@@ -63,10 +63,17 @@ class Commons:
         """Take all locks of a plan, or none. Only who holds nothing yet queues, hence no deadlock."""
         if not (work.own or work.doing):
             work.queued = names
+        if work.own and self._is_awaited_task(names):
+            return False
         if self._ahead_of(work) is not None or not self._locks.take(names, work.call.id, borrows=borrows):
             return False
         work.queued = frozenset()
         return True
+
+    def _is_awaited_task(self, names: frozenset[str]) -> bool:
+        """Whether a call waits to run the same tasks. It may bring their mend, and a try of odysseyd may last a day."""
+        tasks = {name for name in names if name.startswith("tasks/")}
+        return bool(tasks) and any(not tasks.isdisjoint(other.queued) for other in self._running.values())
 
     def _ahead_of(self, work: Work) -> str | None:
         """What an earlier call is to have before `work`, as text for people."""
@@ -108,7 +115,7 @@ class Commons:
             lock = conflict.partition(" (")[0]
             conflict = "another platform" if is_foreign(lock, work.may_hear_of) else lock
         if work.own:
-            raise RpcError("busy", f"it waits for {conflict}")
+            raise RpcError("busy", f"it waits for {conflict or 'a call that came first'}")
         if (left := end - asyncio.get_running_loop().time()) <= 0:
             text = f"{conflict} is still being changed after {self._limits.lock_wait:g} s; {self._remedy(work, names)}"
             raise RpcError("busy", text)

@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from typing import Any
 
 from odyssey.deciding.decide import Decision, decide
@@ -18,7 +18,6 @@ from odyssey.deciding.outlook import Left, NodeSeen, Outlook, Tries
 from odyssey.deciding.pools import Need, tend
 from odyssey.deciding.verdicts import outages
 from odyssey.model.alarm import Alarm
-from odyssey.model.faults import cause_of
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.naming import fenced_document, network_document, network_key
 from odyssey.model.roster import Roster
@@ -31,7 +30,7 @@ from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
-from odyssey.orchestrator.setbacks import Setbacks
+from odyssey.orchestrator.setbacks import Setbacks, lack_of
 from odyssey.orchestrator.steps import STALE_SECONDS
 from odyssey.orchestrator.witnesses import Witnesses
 from odyssey.planning.goals import MakeMachineGoal, RemoveMachineGoal, StartGoal, StopAgainGoal, TaskGoal, WithdrawGoal
@@ -41,7 +40,6 @@ from odyssey.state.view import StateView
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError
 from rdmp.texts import OUT_OF_ORDER
-from schemas import Fault
 
 _log = logging.getLogger(__name__)
 SUBJECT = "odysseyd"
@@ -180,7 +178,7 @@ class Decider:
         if not isinstance(goal := decision.goal, StartGoal | TaskGoal) or _revision(goal) not in self._tries:
             return False
         key = network_key(goal.platform, goal.network)
-        return key in outlook.new and self._engine.awaits(network_document(key))
+        return key in outlook.new and any(network_document(key) in work.queued for work in self._engine.queue())
 
     def _now(self) -> float:
         """Seconds since 1970, had nobody set the clock since the start: pauses, drains and deadlines are durations."""
@@ -232,6 +230,7 @@ class Decider:
             unwarned=self._unwarned(state, seen, now), lent=lent, stepped=time.time() - self._now(),
             new=frozenset(state.networks.keys() - self._ran), unsettled=self.unsettled(),
             outages=outages(self._outlook) if self._outlook is not None else {},
+            doomed=frozenset(key for work in self._engine.queue() for key in work.removes),
         )  # fmt: skip
 
     def _unwarned(self, state: Snapshot, seen: Mapping[str, NodeSeen], now: float) -> dict[str, float]:
@@ -358,7 +357,7 @@ class Decider:
                 self._mended(decision)
         except RpcError as error:
             if error.code == "refused" and isinstance(goal := decision.goal, StartGoal | TaskGoal):
-                self._refused[_revision(goal)] = Tries(1, self._now(), *_lack(error.faults))
+                self._refused[_revision(goal)] = Tries(1, self._now(), *lack_of(error.faults))
             elif error.code == "refused" and wish is not None:
                 self._count(wish, "; ".join(one.message for one in error.faults))
                 self._rest(decision)
@@ -469,17 +468,6 @@ def _recent(tries: Mapping[str, Tries], state: Snapshot, since: float, kept: Con
     known = {*state.networks, *(roster.subject for roster in Roster.all(state))}
     counting = (key for key, one in tries.items() if one.at > since or key in kept)
     return {key: tries[key] for key in counting if key.rpartition("/")[0] in known}
-
-
-def _lack(faults: Sequence[Fault]) -> tuple[str, Cause]:
-    """What a start that was refused waits for."""
-    causes = [cause_of(one) for one in faults] or [Cause.ABSENT]
-    if not (others := [one for one in causes if one not in (Cause.ABSENT, Cause.SUBNET)]):
-        return f"a start waits for {'; '.join(one.expected for one in faults)}", causes[0]
-    told = "; ".join(f"{one.found}: {one.expected.partition('; ')[2] or one.expected}" for one in faults)
-    if Cause.QUOTA in others:
-        return f"the quota has no room for {told}", Cause.QUOTA
-    return f"no host can take {told}", others[0]
 
 
 def _wish(decision: Decision, state: Snapshot) -> str | None:

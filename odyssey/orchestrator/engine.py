@@ -191,9 +191,9 @@ class Engine:
                 found[key] = work.holding(key)
         return found
 
-    def awaits(self, name: str) -> bool:
-        """Whether a call needs an object in order to begin, and waits."""
-        return any(name in work.queued for work in self._running.values())
+    def queue(self) -> list[Work]:
+        """The calls that wait for locks in order to begin."""
+        return [work for work in self._running.values() if work.queued]
 
     def starting(self, node: str) -> Mapping[str, Any] | None:
         """The document of a node that is about to start; None if none of that name is."""
@@ -414,6 +414,7 @@ class Engine:
                         "steps": [{"step": number, "title": one.title} for number, one in enumerate(planned.steps, 1)],
                     })  # fmt: skip
                 return goal, planned, snapshot
+            work.removes = planned.removed()
             await self._commons.wait(work, planned.locks, end)
 
     async def _steps(self, work: Work, planned: Plan, first: int = 1) -> End:

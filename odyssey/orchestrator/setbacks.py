@@ -68,3 +68,14 @@ class Setbacks:
         reasons = [shortened(one.reason) for one in self._lasting(now) if one.network is None]
         remedy = f"{MEND}. The log of odysseyd has the whole reason"
         return [Alarm(Severity.MAJOR, "deciding/refused", reason, remedy) for reason in reasons[:1]]
+
+
+def lack_of(faults: Sequence[Fault]) -> tuple[str, Cause]:
+    """What a start that was refused waits for."""
+    causes = [cause_of(one) for one in faults] or [Cause.ABSENT]
+    if not (others := [one for one in causes if one not in (Cause.ABSENT, Cause.SUBNET)]):
+        return f"a start waits for {'; '.join(one.expected for one in faults)}", causes[0]
+    told = "; ".join(f"{one.found}: {one.expected.partition('; ')[2] or one.expected}" for one in faults)
+    if Cause.QUOTA in others:
+        return f"the quota has no room for {told}", Cause.QUOTA
+    return f"no host can take {told}", others[0]

@@ -372,6 +372,12 @@ class Plan:
                     merged |= stages.get(stage, {}).get("changes", {})
         return merged
 
+    def removed(self) -> frozenset[str]:
+        """The keys of the networks that it takes away."""
+        changes = (one for step in self.steps if isinstance(step, TransactionStep) for one in step.changes.items())
+        gone = (key for key, value in changes if value is None)
+        return frozenset(key.removeprefix("network/") for key in gone if key.startswith("network/"))
+
     def placements(self) -> dict[str, Mapping[str, Any]]:
         """Documents of the nodes that the plan starts or keeps, and those that tell what is wanted then.
 

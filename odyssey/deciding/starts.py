@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""When odysseyd tries a start or a task, for how long, and when it gives one up."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from odyssey.deciding.needs import HELD
+from odyssey.deciding.outlook import Outlook, Tries
+from odyssey.model.naming import node_document
+from odyssey.model.platform import Network
+from odyssey.model.state import RUN, NodeState
+
+PAUSES = (0.0, 10.0, 20.0, 40.0)
+"""Seconds to wait after one, two ... failures in a row until another node of the same revision is started."""
+
+LOOK_AGAIN = 5.0
+"""Seconds until it is looked again whether there is room for a node by now."""
+
+
+def may_start(outlook: Outlook, key: str, revision: int) -> bool:
+    """Whether the pause is over that follows the failures of a revision, and its network is to stay."""
+    tried, refused = outlook.tried(key, revision), outlook.refused.get(f"{key}/{revision}", Tries())
+    if key in outlook.doomed or outlook.now - refused.at < LOOK_AGAIN:
+        return False
+    return tried.count < HELD and (not tried.count or outlook.now - tried.at >= PAUSES[tried.count - 1])
+
+
+def patience_for(outlook: Outlook, network: Network, revision: int) -> int:
+    """Each start on data has twice the time of the one that failed: a recovery that is cut short begins again.
+
+    Not a revision that has yet to prove itself: its undo would wait for that.
+    """
+    proven = network.stateful and revision == outlook.state.rollout(network.key).safe
+    return 1 << outlook.tried(network.key, revision).count if proven else 1
+
+
+def given_up(outlook: Outlook) -> Iterator[tuple[str, str]]:
+    """Nodes that are being started from a revision, or for a network, that nobody wants by now."""
+    for node in outlook.state.pending.values():
+        rollout = outlook.state.rollout(node.key)
+        if node.key in outlook.state.networks and node.revision not in (rollout.wanted, rollout.safe):
+            yield node_document(node.name), f"revision {rollout.wanted} of {node.key} is wanted by now"
+        elif node.key in outlook.doomed and _may_be_cut_off(outlook, node):
+            yield node_document(node.name), f"{node.key} is being removed"
+
+
+def _may_be_cut_off(outlook: Outlook, node: NodeState) -> bool:
+    """Data outlives its network, so a task or a start on a volume has its first try to the end."""
+    network = outlook.state.network(node.key)
+    writes = network is None or network.stateful or outlook.state.undone_tasks(node.key, node.revision)
+    return node.phase != RUN and (not writes or bool(outlook.tried(node.key, node.revision).reason))

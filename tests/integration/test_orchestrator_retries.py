@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""While odysseyd tries starts and tasks again: what people are told, and that their commands get through."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from odyssey.planning.goals import TaskGoal
+from rdmp.rpc import RpcError
+from tests.integration import engine_world
+from tests.integration.engine_world import STATEFUL, Json, World
+from tests.unit.planning.worlds import inventory, network, opening, platform
+from tests.waiting import until
+
+world = engine_world.world
+TASK: Json = {"tasks": {"migrate": {"command": ["migrate"]}}}
+
+
+def shop(**more: Any) -> Json:
+    return {"document": platform({"db": network(1), "app": network(2, dependsOn={"db": opening(80)}, **more)})}
+
+
+async def fail_first(world: World, *, blamed: bool = True, **more: Any) -> None:
+    """An apply after which only the database runs."""
+    world.be_patient()
+    await world.call("setInventory", "inventory", {"document": inventory(3)})
+    world.runner.fate, world.runner.refuses = lambda title: "aborted" if "app" in title else "done", blamed
+    assert (await world.call("addPlatform", "first", shop(**more)))["state"] == "failed"
+
+
+async def hang(world: World) -> asyncio.Event:
+    """Let the next try last until the event is set."""
+    ends = asyncio.Event()
+    world.runner.preparing = dict.fromkeys(("run task migrate of shop/app", "start standby shop-app-1"), ends)
+    await world.decider.once()
+    await until(lambda: list(world.view.unfinished()), "the try runs")
+    return ends
+
+
+async def test_a_task_is_not_begun_again_ahead_of_the_apply_that_corrects_it(world: World) -> None:
+    await fail_first(world, **TASK)
+    world.runner.fate = lambda title: "done"
+    assert world.engine.locks.take({"network/shop/db"}, "somebody")
+    mend = asyncio.create_task(world.call("addPlatform", "mend", shop(environment={"RIGHT": "yes"}, **TASK)))
+    await until(world.engine.queue, "the apply waits")
+    with pytest.raises(RpcError, match="came first"):
+        await world.engine.pursue(TaskGoal("shop", "app", (), "why", 1), "why", "test")
+    await world.engine.locks.release("somebody")
+    assert (await mend)["state"] == "done"
+
+
+@pytest.mark.parametrize("failed", [False, True])
+@pytest.mark.parametrize("writes", [{}, TASK, {"stateful": STATEFUL}])
+async def test_a_removal_ends_a_try_but_for_the_first_on_data(world: World, writes: Json, failed: bool) -> None:
+    await fail_first(world, blamed=failed, **writes)
+    if failed:
+        await world.decide()
+    ends = await hang(world)
+    removal = asyncio.create_task(world.call("removePlatform", "rm", {"platform": "shop"}))
+    await until(world.engine.queue, "the removal waits")
+    with patch.object(world.runner, "abort", create=True) as abort:
+        await world.decider.once()
+    ends.set()
+    assert (await removal)["state"] == "done"
+    assert abort.called is (failed or not writes)
