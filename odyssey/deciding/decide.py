@@ -21,10 +21,10 @@ from odyssey.deciding.needs import (
     unsettled_home,
     unstarted,
 )
-from odyssey.deciding.outlook import Outlook
+from odyssey.deciding.outlook import Outlook, Tries
 from odyssey.deciding.places import switch_goals
 from odyssey.deciding.rollouts import turn
-from odyssey.deciding.starts import LOOK_AGAIN, given_up, may_start, patience_for
+from odyssey.deciding.starts import LOOK_AGAIN, given_up, may_start, patience_for, running_task
 from odyssey.deciding.verdicts import Kind, needed_here, spared, verdict
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.ipam import usable
@@ -33,7 +33,7 @@ from odyssey.model.platform import Network
 from odyssey.model.revisions import CANARY, DONE, PAUSED, in_short
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, DRAINING, RUN, STANDBY, TASK, NodeState
-from odyssey.model.waits import Cause, Wait
+from odyssey.model.waits import STARTING, Cause, Wait
 from odyssey.planning.documents import neighbours, node_spec, reachable, told
 from odyssey.planning.goals import (
     AdmitGoal,
@@ -166,7 +166,10 @@ def _waits(outlook: Outlook, network: Network, members: Sequence[Member], step: 
     bound = stuck(outlook, network) if step.start or step.waits or outlook.state.rollout(key).moving else None
     if bound is not None and network.stateful and (step.start or out_of_order(outlook, key)):
         return bound
-    for revision in step.start:
+    wanted = outlook.state.rollout(key).wanted
+    task = running_task(outlook, key, wanted)
+    due = [wanted] if due_tasks(outlook, network) and awaited(outlook, network) is None else []
+    for revision in (one for one in (*step.start, *due) if task is None or one != wanted):
         tried, refused = outlook.tried(key, revision), outlook.refused.get(f"{key}/{revision}")
         if tried.count >= HELD:
             held = f"{HELD} nodes in a row failed, and no further one is tried until somebody says so"
@@ -175,16 +178,20 @@ def _waits(outlook: Outlook, network: Network, members: Sequence[Member], step: 
             return Wait(f"the next node is started after a pause, for {tried.count} failed: {tried.reason}")
         if refused is not None:
             return Wait(refused.reason, refused.cause)
-    if step:
-        return None
+    tried = outlook.tried(key, wanted)
+    if step:  # a start with volumes holds its network: what is told now stands until it ends
+        return _after(task or (STARTING if wanted in step.start and tried.reason else None), tried)
     proving = Wait("its nodes have to prove themselves") if outlook.state.rollout(key).moving else None
     kept = next((needed_here(outlook, outlook.state.nodes[one.name]) for one in members if one.needed), None)
-    why = held_back(outlook, network) or bound or kept or step.waits or proving
-    tried = outlook.tried(key, outlook.state.rollout(key).wanted)
-    if why is None or not tried.count:
+    return _after(task or held_back(outlook, network) or bound or kept or step.waits or proving, tried)
+
+
+def _after(why: Wait | None, tried: Tries) -> Wait | None:
+    """The same, and what has failed before."""
+    if why is None or not (tried.count or tried.reason):
         return why
-    text = f"{why.text}; {plural(tried.count, 'node')} failed before: {in_short(tried.reason)}"
-    return Wait(text, why.cause, retry=True)
+    what = plural(tried.count, "node") if tried.count else "a command"
+    return Wait(f"{why.text}; {what} failed before: {in_short(tried.reason)}", why.cause, retry=True)
 
 
 def _switches(outlook: Outlook) -> Iterator[Decision]:

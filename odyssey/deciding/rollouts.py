@@ -133,7 +133,8 @@ def _failed(outlook: Outlook, network: Network, rollout: Rollout) -> str | None:
     if rollout.state == CANARY and network.update.canary is not None:
         limit += network.update.canary.wait
     if outlook.now - last > limit and rollout.state in (RUNNING, CANARY):
-        return f"no node was replaced for {limit:g} s" + (f": {tried.reason}" if tried.reason else "")
+        why = outlook.refused.get(f"{network.key}/{rollout.to}", tried).reason
+        return f"no node was replaced for {limit:g} s" + (f": {why}" if why else "")
     return None
 
 

@@ -7,9 +7,10 @@ from collections.abc import Iterator
 
 from odyssey.deciding.needs import HELD
 from odyssey.deciding.outlook import Outlook, Tries
-from odyssey.model.naming import node_document
+from odyssey.model.naming import node_document, task_node
 from odyssey.model.platform import Network
 from odyssey.model.state import RUN, NodeState
+from odyssey.model.waits import Wait
 
 PAUSES = (0.0, 10.0, 20.0, 40.0)
 """Seconds to wait after one, two ... failures in a row until another node of the same revision is started."""
@@ -18,10 +19,20 @@ LOOK_AGAIN = 5.0
 """Seconds until it is looked again whether there is room for a node by now."""
 
 
+def running_task(outlook: Outlook, key: str, revision: int) -> Wait | None:
+    """The task that runs before any node of a revision can start."""
+    platform, network = key.split("/")
+    for task in outlook.state.undone_tasks(key, revision)[:1]:
+        node = outlook.state.pending.get(task_node(platform, network, task.name))
+        if node is not None and node.revision == revision:
+            return Wait(f"its task {task.name} has to succeed first (odysseyctl logs {node.name})")
+    return None
+
+
 def may_start(outlook: Outlook, key: str, revision: int) -> bool:
-    """Whether the pause is over that follows the failures of a revision, and its network is to stay."""
+    """Whether the pause is over that follows the failures of a revision, no task of it runs, and its network stays."""
     tried, refused = outlook.tried(key, revision), outlook.refused.get(f"{key}/{revision}", Tries())
-    if key in outlook.doomed or outlook.now - refused.at < LOOK_AGAIN:
+    if key in outlook.doomed or outlook.now - refused.at < LOOK_AGAIN or running_task(outlook, key, revision):
         return False
     return tried.count < HELD and (not tried.count or outlook.now - tried.at >= PAUSES[tried.count - 1])
 

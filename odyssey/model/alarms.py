@@ -21,7 +21,7 @@ from odyssey.model.revisions import BY_HAND, DONE, FAILED, PAUSED, in_short, way
 from odyssey.model.sight import UNHEALTHY, Json, Sight, Silence, because, port_subject, shortened
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from odyssey.model.transaction_alarms import given_up, transactions
-from odyssey.model.waits import IN_WORK, STARTING, Cause, Wait
+from odyssey.model.waits import IN_WORK, STARTING, UNPLACED, Cause, Wait
 from rdmp.texts import UNWRITTEN, named, plural
 
 RESTART_SECONDS = 120.0
@@ -379,8 +379,23 @@ def _rollouts(sight: Sight, prefix: str = "rollout/") -> Iterator[Alarm]:
             text = f"revision {rollout['to']} of {key} was undone{because(why)}"
             old, new = (sight.documents.get(revision_document(key, rollout[end]), {}) for end in ("from", "to"))
             yield Alarm(Severity.MINOR, f"rollout/{key}", text, way_out(key.partition("/")[0], old, new))
-        elif rollout["state"] != DONE and (wait := sight.waits.get(key, Wait())).cause is Cause.OUT_OF_ORDER:
-            yield Alarm(Severity.MAJOR, f"rollout/{key}", f"the rollout of {key} waits: {wait.text}", wait.remedy(key))
+        elif rollout["state"] != DONE:
+            yield from _stalled(sight, key)
+
+
+def _stalled(sight: Sight, key: str) -> Iterator[Alarm]:
+    """An update whose next node or task no host takes.
+
+    With more nodes than wanted, an old one is about to make room; with fewer, the network has an alarm.
+    """
+    wait, phases = sight.waits.get(key, Wait()), [node["phase"] for node in sight.nodes_of(key)]
+    text = f"the rollout of {key} waits: {wait.text}"
+    if wait.cause is Cause.OUT_OF_ORDER:
+        yield Alarm(Severity.MAJOR, f"rollout/{key}", text, wait.remedy(key))
+    elif wait.cause in UNPLACED | {Cause.QUOTA}:
+        moves = DRAINING in phases or any(one.startswith(f"node/{key.replace('/', '-')}-") for one in sight.held)
+        if not moves and phases.count(ADMITTED) == sight.documents[network_document(key)]["count"]:
+            yield Alarm(Severity.MINOR, f"rollout/{key}", text, f"{wait.remedy(key)}; or odysseyctl rollout undo {key}")
 
 
 def _left_open(sight: Sight, platform: str | None = None) -> Iterator[Alarm]:

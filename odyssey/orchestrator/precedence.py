@@ -14,7 +14,8 @@ from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import replace
 
 from odyssey.config import OrchestratorLimits
-from odyssey.model.naming import NAMES
+from odyssey.model.naming import NAMES, node_document
+from odyssey.model.state import NodeState
 from odyssey.orchestrator.calls import CallBook
 from odyssey.orchestrator.commons import Commons
 from odyssey.orchestrator.locks import LockTable
@@ -25,6 +26,13 @@ from odyssey.state.decisions import utc_now
 from odyssey.state.view import StateView
 
 _REASON = "it gives way to a repair, and is begun again"
+
+
+def _revisions(step: TransactionStep) -> set[str]:
+    """Those of which a step starts nodes."""
+    documents = {**step.changes, **step.passing}
+    started = (documents.get(node_document(spec["node"])) for spec in step.starts())
+    return {f"{node.key}/{node.revision}" for node in map(NodeState.parse, filter(None, started))}
 
 
 class Precedence:
@@ -42,6 +50,8 @@ class Precedence:
         self._limits = limits
         self._needed: Collection[str] = ()
         self._looked = asyncio.Event()
+        self.failed: dict[str, str] = {}
+        """By revision (``shop/app/2``), why a start or task of a call has failed, until the decider takes that."""
 
     def claim(self, needed: Collection[str], running: Iterable[Work]) -> None:
         """Note the objects that are needed from now on, and abort the starts that are in the way."""
@@ -70,6 +80,8 @@ class Precedence:
             return OUTDATED
         if outcome.record.state == "committed":
             work.notes.update(outcome.notes)
+        if outcome.refused and not (work.own or outcome.avoid):
+            self.failed |= dict.fromkeys(_revisions(step), str(outcome.record.reason))
         return End.after(step.title, outcome) or (OUTDATED if not last and work.outdated else None)
 
     async def drain(self, work: Work, step: DrainStep | LingerStep, lost: Callable[[], Container[str]]) -> None:

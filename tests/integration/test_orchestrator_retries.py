@@ -4,12 +4,15 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 
-from odyssey.planning.goals import TaskGoal
+from odyssey.model.alarms import alarms_of_platform
+from odyssey.model.sight import Sight
+from odyssey.planning.goals import ApplyGoal, TaskGoal
 from rdmp.rpc import RpcError
 from tests.integration import engine_world
 from tests.integration.engine_world import STATEFUL, Json, World
@@ -67,3 +70,33 @@ async def test_a_removal_ends_a_try_but_for_the_first_on_data(world: World, writ
     ends.set()
     assert (await removal)["state"] == "done"
     assert abort.called is (failed or not writes)
+
+
+def told(world: World) -> list[str]:
+    sight = Sight(time.time(), world.view.documents, waits=world.decider.hindrances, held=frozenset(world.view.held()))
+    return [alarm.text for alarm in alarms_of_platform(sight, "shop")]
+
+
+@pytest.mark.parametrize("more", [{}, {"count": 2, **TASK}, {"stateful": STATEFUL}])
+async def test_status_tells_during_the_first_retry_why_an_apply_failed(world: World, more: Json) -> None:
+    await fail_first(world, **more)
+    ends = await hang(world)
+    await world.decider.once()
+    (text,) = told(world)
+    ends.set()
+    await world.decider.idle()
+    assert text.endswith("a command failed before: as the test says")
+    assert ("logs shop-app-migrate" in text) is ("tasks" in more)
+
+
+@pytest.mark.parametrize("more", [{}, TASK])
+async def test_status_tells_of_an_update_without_room_and_it_is_not_tried_at_once(world: World, more: Json) -> None:
+    await world.apply(platform({"app": network(1, count=3)}), nodes=1)
+    changed = platform({"app": network(1, count=3, environment={"V": "2"}, **more)})
+    await world.engine.pursue(ApplyGoal(changed, {}), "why", "test")
+    await world.decide()
+    with patch.object(world.engine, "pursue") as pursue:
+        world.decider._zero -= 3600  # however slow the machine is, the pause lasts
+        await world.decide()
+    (text,) = told(world)
+    assert text.startswith("the rollout of shop/app waits: no host can take") and not pursue.called
