@@ -171,7 +171,8 @@ async def until_healthy(
             looked = loop.time()
         if loop.time() + pause > end:
             limit = f"within {health.deadline:g} s"
-            late = f"it did not end {limit}" if task else f"it did not become healthy {limit}; the last check: "
-            raise Unhealthy(late if task else late + last.answer)
+            if task:
+                raise Unhealthy(f"it did not end {limit} (docs/platform.md, Tasks, has the usual causes)")
+            raise Unhealthy(f"it did not become healthy {limit}; the last check: {last.answer}")
         await asyncio.sleep(pause)
     raise AssertionError("pauses never end")

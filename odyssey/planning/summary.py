@@ -18,7 +18,7 @@ from odyssey.model.quota import described
 from odyssey.model.revisions import CONTAINER
 from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
-from odyssey.model.state import ADMITTED, STANDBY, WEIGHT, NetworkState, NodeState
+from odyssey.model.state import ADMITTED, STANDBY, TASK, WEIGHT, NetworkState, NodeState
 from odyssey.model.thresholds import Hold
 from odyssey.planning.documents import intent
 from odyssey.planning.operations import listed
@@ -371,6 +371,15 @@ def closed(before: Snapshot, after: Snapshot) -> Iterator[str]:
         had = before.networks.get(key)
         if had is not None and had.slots and not state.slots and after.admitted(key) and key in _services(after):
             yield f"nothing serves new connections to the service address of {key}: all of its nodes have weight 0"
+
+
+def cut_off(before: Snapshot, after: Snapshot) -> Iterator[str]:
+    """Tasks in work whose revision nobody wants afterwards: what they have done by then stays."""
+    for key, number in sorted({(node.key, node.revision) for node in before.pending.values() if node.phase == TASK}):
+        old, new = before.rollout(key), after.rollout(key)
+        if key in after.networks and old.active and number == old.wanted and number not in (new.wanted, new.safe):
+            for task in before.undone_tasks(key, number)[:1]:
+                yield f"task {task.name} of {key} still runs for revision {number}: it is killed, and may be half done"
 
 
 def shown(before: Snapshot, after: Snapshot) -> Iterator[str]:

@@ -100,3 +100,13 @@ async def test_status_tells_of_an_update_without_room_and_it_is_not_tried_at_onc
         await world.decide()
     (text,) = told(world)
     assert text.startswith("the rollout of shop/app waits: no host can take") and not pursue.called
+
+
+async def test_a_plan_tells_that_it_kills_a_task(world: World) -> None:
+    await world.apply(shop()["document"])
+    await world.engine.pursue(ApplyGoal(shop(**TASK)["document"], {}), "why", "test")
+    ends = await hang(world)
+    plans = [await world.call("addPlatform", "plan", one, dryRun=True) for one in (shop(**TASK), shop())]
+    ends.set()
+    await world.decider.idle()
+    assert ["it is killed" in str(one["plan"]["notes"]) for one in plans] == [False, True]
