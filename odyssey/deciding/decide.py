@@ -24,7 +24,7 @@ from odyssey.deciding.needs import (
 from odyssey.deciding.outlook import Outlook, Tries
 from odyssey.deciding.places import switch_goals
 from odyssey.deciding.rollouts import turn
-from odyssey.deciding.starts import LOOK_AGAIN, given_up, may_start, patience_for, running_task
+from odyssey.deciding.starts import given_up, is_recent, may_start, patience_for, running_task
 from odyssey.deciding.verdicts import Kind, needed_here, spared, verdict
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.ipam import usable
@@ -370,7 +370,7 @@ def _goals(outlook: Outlook, network: Network, step: Move) -> Iterator[Decision]
         coming = _successors(outlook, network, [nodes[name] for name in step.withdraw])
         if reason == "as wanted":
             reason, coming = f"{key} wants {plural(state.networks[key].count, 'node')}", {}
-        if not (coming and (refused := out_of_order(outlook, key)) and outlook.now - refused.at < LOOK_AGAIN):
+        if not (coming and is_recent(outlook, out_of_order(outlook, key))):
             yield Decision(WithdrawGoal(*names, step.withdraw, reason), reason, f"change {key}", coming)
     for name in step.retire:
         reason = verdict(outlook, nodes[name]).reason

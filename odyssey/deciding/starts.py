@@ -29,10 +29,15 @@ def running_task(outlook: Outlook, key: str, revision: int) -> Wait | None:
     return None
 
 
+def is_recent(outlook: Outlook, refused: Tries | None) -> bool:
+    """Whether it is too early to ask again."""
+    return refused is not None and outlook.now - refused.at < LOOK_AGAIN
+
+
 def may_start(outlook: Outlook, key: str, revision: int) -> bool:
     """Whether the pause is over that follows the failures of a revision, no task of it runs, and its network stays."""
     tried, refused = outlook.tried(key, revision), outlook.refused.get(f"{key}/{revision}", Tries())
-    if key in outlook.doomed or outlook.now - refused.at < LOOK_AGAIN or running_task(outlook, key, revision):
+    if key in outlook.doomed or is_recent(outlook, refused) or running_task(outlook, key, revision):
         return False
     return tried.count < HELD and (not tried.count or outlook.now - tried.at >= PAUSES[tried.count - 1])
 

@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
-from odyssey.deciding import decide, joining
+from odyssey.deciding import decide, joining, starts
 from odyssey.model.alarms import alarms_of_platform
 from odyssey.model.faults import lack
 from odyssey.model.ipam import AddressPool
@@ -175,7 +175,7 @@ async def _updating(world: World, revision: int) -> asyncio.Task[Any]:
 async def test_setting_the_clock_neither_holds_up_an_update_nor_undoes_it(
     world: World, monkeypatch: pytest.MonkeyPatch, step: float
 ) -> None:
-    monkeypatch.setattr(decide, "LOOK_AGAIN", 0.0)
+    monkeypatch.setattr(starts, "LOOK_AGAIN", 0.0)
     await world.apply(platform({"app": network(1, count=2)}))
     world.runner.fate = lambda title: "aborted" if title.startswith("start") else "done"
     watching = await _updating(world, 2)
@@ -253,7 +253,7 @@ async def test_an_update_waits_for_a_host_that_is_out_of_order(world: World, mon
         return platform({"db": network(1, count=1, stateful=STATEFUL, environment={"V": version}, update={"soak": 0})})
 
     monkeypatch.setattr(world.participants, "ask", answer)
-    monkeypatch.setattr(decide, "LOOK_AGAIN", 0.0)
+    monkeypatch.setattr(starts, "LOOK_AGAIN", 0.0)
     await world.apply(document("1"))
     watching = asyncio.create_task(world.apply(document("2"), "rolling"))
     await until(lambda: world.view.state().rollout("shop/db").active and not world.engine.locks.taken(), "the rollout")
