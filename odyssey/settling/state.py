@@ -289,6 +289,7 @@ class _Settling:
         assert network is not None
         for one in () if first else (likely, rollout.wanted, *reversed(numbers)):
             if (made := self.state.made(key, one)) is not None and is_made_from(spec, made):
+                self._note_tasks(key, one, spec)
                 return one
         if not first and not numbers:  # the document stands for revision 1, and is about to change
             self._set({naming.revision_document(key, 1): Revision(template_of(self._declared(key))).document()})
@@ -296,6 +297,14 @@ class _Settling:
         revision = revision_of(spec, self._declared(key), network, self._now)
         self._set({naming.revision_document(key, new): revision.document()})
         return new
+
+    def _note_tasks(self, key: str, number: int, spec: Json) -> None:
+        """A node shows that the tasks of its revision have run, unless it fits another one too: it names no tasks."""
+        revision, due = self.state.revision(key, number), self.state.undone_tasks(key, number)
+        others = (self.state.made(key, one) for one in self.state.numbers(key) if one != number)
+        if revision is not None and due and not any(is_made_from(spec, one) for one in filter(None, others)):
+            done = (*revision.done, *(task.name for task in due))
+            self._set({naming.revision_document(key, number): replace(revision, done=done).document()})
 
     def _roll(self, key: str, nodes: Sequence[NodeState]) -> None:
         """Say which revision is wanted, beside those that run."""
