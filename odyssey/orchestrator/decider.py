@@ -217,9 +217,9 @@ class Decider:
         if self._outlook is not None and _uses(self._outlook.state) != _uses(state):
             self._refused.clear()  # there may be room now
         self._refused = _recent(self._refused, state, now - REFUSED_SECONDS)
-        while self._engine.failed:  # it is told, and not counted: the step may have failed for another network
-            revision, why = self._engine.failed.popitem()
-            self._tries.setdefault(revision, Tries(0, now, why))
+        # Told, and not counted: the step of a call may have failed for another network.
+        self._tries = {revision: Tries(0, now, why) for revision, why in self._engine.failed.items()} | self._tries
+        self._engine.failed.clear()
         trying = {f"{node.key}/{node.revision}" for node in state.pending.values() if node.phase == STANDBY}
         self._tries = _recent(self._tries, state, now - FORGIVEN, trying)
         since, begun = self._times(state, now)
