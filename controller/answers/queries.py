@@ -167,8 +167,11 @@ class Queries:
         """Return what changes would do to each switch, or why they are refused."""
         ledger = self._ledger()
         now = ledger.compilation
+        # The removal of a network waits for the starts and tasks in it, so their nodes are not in its way.
+        dark = (item for one in ledger.open.values() for item in one.dark.items())
+        ended = {key: None for key, node in dark if changes.get(f"network/{node['network']}", node) is None}
         try:
-            after = compile_documents(with_changes(ledger.effective, changes, ledger.revision + 1))
+            after = compile_documents(with_changes(ledger.effective, {**ended, **changes}, ledger.revision + 1))
         except IntentRefused as refused:
             return {"switches": {}, "refusals": [_refusal(one) for one in refused.refusals], "notes": {}}
         report = preview(now, after)

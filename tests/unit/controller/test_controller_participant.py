@@ -346,3 +346,13 @@ async def test_a_leader_catches_up_while_a_switch_is_away() -> None:
         assert nodes(here) and nodes(await rig.connect("sw2", 2))
     finally:
         await rig.close()
+
+
+async def test_a_plan_may_remove_a_network_in_which_a_node_is_being_started(rig: Rig) -> None:
+    await rig.carry_out(samples.shop())
+    tx = rig.transaction({"changes": {}, "dark": {"binding/shop-app-3": NEW}}, admit={"binding/shop-app-3": ADMITTED})
+    await rig.participant.prepare(tx)
+    removal = dict.fromkeys(samples.shop().keys() - {"inventory"})
+    assert (await rig.ask("compile", changes=removal))["refusals"] == []
+    del removal["binding/shop-app-2"]
+    assert [one["path"] for one in (await rig.ask("compile", changes=removal))["refusals"]] == ["binding/shop-app-2"]
