@@ -44,10 +44,18 @@ SANDBOX_SYSCTLS: Mapping[str, str] = {
     "net.ipv4.conf.default.accept_redirects": "0",
     "net.ipv4.conf.all.accept_redirects": "0",
     "net.ipv4.conf.all.send_redirects": "0",
+}
+# The same, but `sysctls` of a network go first.
+TCP_DEFAULTS: Mapping[str, str] = {
     # No ICMP error comes to a service address, so a path that is narrower than the fabric is found by trying.
     "net.ipv4.tcp_mtu_probing": "1",
     # A switch forgets who serves a connection after an hour without a packet (docs/fabric.md, "Services").
-    "net.ipv4.tcp_keepalive_time": "600",
+    # And a node that is lost closes nothing: its locks have to go well within the time of a task that runs again.
+    # No shorter: a connection shall outlast a short outage, and each probe misses the cache of Open vSwitch.
+    "net.ipv4.tcp_keepalive_time": "60",
+    "net.ipv4.tcp_keepalive_intvl": "20",
+    # No probe is sent while an answer is on its way. Some 205 s; RFC 1122, 4.2.3.5 asks for 100.
+    "net.ipv4.tcp_retries2": "9",
 }
 SANDBOX_SYSCTLS_IPV6: Mapping[str, str] = {
     "net.ipv6.conf.all.disable_ipv6": "1",

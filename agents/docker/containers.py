@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from agents.attachment import SANDBOX_SYSCTLS, SANDBOX_SYSCTLS_IPV6
+from agents.attachment import SANDBOX_SYSCTLS, SANDBOX_SYSCTLS_IPV6, TCP_DEFAULTS
 from agents.files import NEIGHBOURS_IN_CONTAINER, RUN_IN_CONTAINER
 from agents.spec import NodeSpec, Volume
 
@@ -206,7 +206,7 @@ def sandbox_config(
         "Labels": dict(labels),
         "HostConfig": {
             "NetworkMode": "none",
-            "Sysctls": {**_sysctls(sysctls or {}, network=True), **ours},
+            "Sysctls": {**TCP_DEFAULTS, **_sysctls(sysctls or {}, network=True), **ours},
             "CapDrop": ["ALL"],
             "SecurityOpt": ["no-new-privileges"],
             "IpcMode": "none",

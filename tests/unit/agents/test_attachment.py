@@ -305,4 +305,4 @@ def test_the_interfaces_of_a_host_are_read() -> None:
 
 
 def test_nodes_speak_before_a_switch_forgets_who_serves_a_connection() -> None:
-    assert 2 * int(attachment.SANDBOX_SYSCTLS["net.ipv4.tcp_keepalive_time"]) < LEARNED_IDLE
+    assert 2 * int(attachment.TCP_DEFAULTS["net.ipv4.tcp_keepalive_time"]) < LEARNED_IDLE

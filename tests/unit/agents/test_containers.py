@@ -342,3 +342,15 @@ def test_a_node_dumps_no_core_unless_its_network_says_so() -> None:
 
 def test_a_share_of_a_cpu_below_the_least_of_the_kernel_is_limited_to_that() -> None:
     assert workload(resources={"cpus": 0.009, "memoryMiB": 64})["HostConfig"]["NanoCpus"] == 10_000_000
+
+
+def test_a_node_gives_a_silent_peer_minutes_unless_its_network_says_otherwise() -> None:
+    def tcp(**said: str) -> list[int]:
+        config = sandbox_config("a-b-1", {}, {f"net.ipv4.tcp_{key}": one for key, one in said.items()}, ipv6=False)
+        names = "keepalive_time", "keepalive_intvl", "retries2"
+        return [int(config["HostConfig"]["Sysctls"][f"net.ipv4.tcp_{name}"]) for name in names]
+
+    idle, interval, retries = tcp()
+    assert 8 * interval > 150 and idle + 9 * interval < 300  # the kernel's 9 probes; half the usual time of a task
+    assert 150 < 0.2 * (2 ** (retries + 1) - 1) < 300
+    assert tcp(keepalive_time="5", keepalive_intvl="2", retries2="15") == [5, 2, 15]
