@@ -206,9 +206,9 @@ class Engine:
         return {key: why for key, why in self.waits.items() if then.rollout(key).wanted == now.rollout(key).wanted}
 
     def give_up(self, key: str, reason: str) -> None:
-        """End the start of a node or machine that nobody asked for, unless it is decided; `key` is its document's."""
+        """End odysseyd's own start of a node or machine, unless it is decided or shared; `key` is its document's."""
         for work in self._running.values():
-            if work.own and key in work.placements and work.call.transactions:
+            if work.own and key in work.placements and work.call.transactions and not is_joint(work.call.id):
                 self._runner.abort(work.call.transactions[-1], reason)
 
     def make_way(self, needed: frozenset[str]) -> None:

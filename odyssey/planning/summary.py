@@ -377,8 +377,10 @@ def cut_off(before: Snapshot, after: Snapshot) -> Iterator[str]:
     """Tasks in work whose revision nobody wants afterwards: what they have done by then stays."""
     for key, number in sorted({(node.key, node.revision) for node in before.pending.values() if node.phase == TASK}):
         old, new = before.rollout(key), after.rollout(key)
-        if key in after.networks and old.active and number == old.wanted and number not in (new.wanted, new.safe):
-            for task in before.undone_tasks(key, number)[:1]:
+        for task in before.undone_tasks(key, number)[:1]:
+            if key not in after.networks:
+                yield f"task {task.name} of {key} still runs: after a try that failed it may be killed, half done"
+            elif old.active and number == old.wanted and number not in (new.wanted, new.safe):
                 yield f"task {task.name} of {key} still runs for revision {number}: it is killed, and may be half done"
 
 

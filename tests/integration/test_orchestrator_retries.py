@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
+from odyssey.deciding import joining
 from odyssey.model.alarms import alarms_of_platform
 from odyssey.model.sight import Sight
 from odyssey.planning.goals import ApplyGoal, TaskGoal
@@ -110,3 +111,39 @@ async def test_a_plan_tells_that_it_kills_a_task(world: World) -> None:
     ends.set()
     await world.decider.idle()
     assert ["it is killed" in str(one["plan"]["notes"]) for one in plans] == [False, True]
+
+
+async def test_the_plan_of_a_removal_tells_of_a_task_that_runs(world: World) -> None:
+    await fail_first(world, **TASK)
+    ends = await hang(world)
+    answer = await world.call("removePlatform", "plan", {"platform": "shop"}, dryRun=True)
+    ends.set()
+    await world.decider.idle()
+    assert "task migrate of shop/app still runs" in str(answer["plan"]["notes"])
+
+
+async def test_a_removal_ends_no_start_that_other_networks_share(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(joining, "LARGE", 0)
+    world.be_patient()
+    networks = {f"n{number}": network(number, count=3) for number in range(1, 9)}
+    await world.apply(platform(networks))
+    world.participants.hosts.remove("h3")
+    await world.call("loseHost", "lose", {"Host": {"name": "h3"}})
+    ends, transact = asyncio.Event(), world.runner.transact
+
+    async def slowly(tx: str, number: int, step: Any, *more: Any) -> Any:
+        world.runner.preparing[step.title] = ends
+        return await transact(tx, number, step, *more)
+
+    monkeypatch.setattr(world.runner, "transact", slowly)
+    await world.decider.once()
+    await until(lambda: len(list(world.view.unfinished())) == joining.APART, "the repairs run")
+    del networks["n1"]
+    removal = asyncio.create_task(world.call("addPlatform", "less", {"document": platform(networks)}))
+    await until(world.engine.queue, "the removal waits")
+    with patch.object(world.runner, "abort", create=True) as abort:
+        await world.decider.once()
+    ends.set()
+    await world.decider.idle()
+    assert (await removal)["state"] == "done"
+    assert not abort.called
