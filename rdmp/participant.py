@@ -60,6 +60,10 @@ class Refused(Exception):
         self.detail = detail
 
 
+class HinderedError(Exception):
+    """An effect failed for a cause outside the program, which the text names: it is logged without a traceback."""
+
+
 class Participant(ABC):
     """Takes part in transactions.
 

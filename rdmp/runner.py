@@ -26,7 +26,7 @@ from rdmp.frames import FrameError
 from rdmp.journal import Journal, JournalError
 from rdmp.limits import Limits
 from rdmp.messages import Done, Error, Hello, Message, Publish, Vote, Welcome
-from rdmp.participant import Effect, Participant, Refused, fold
+from rdmp.participant import Effect, HinderedError, Participant, Refused, fold
 from rdmp.participant_core import ParticipantCore
 from rdmp.participant_table import (
     DECIDED,
@@ -327,6 +327,9 @@ class ParticipantRunner:
             result = await self._effect(run)
         except Refused as refused:
             result = Denied(refused.reason, refused.detail)
+        except HinderedError as error:
+            _log.warning("%s failed: %s", what, error)
+            result = Failed(str(error))
         except asyncio.CancelledError as error:
             if (task := asyncio.current_task()) is None or task.cancelling():
                 raise

@@ -15,10 +15,11 @@ from controller.entries.changes import Change
 from controller.entries.flows import FlowEntry, GroupEntry, Match, MeterEntry
 from controller.switches.device import Device
 from controller.switches.ports import PortChange, PortCounters, PortState
+from rdmp.participant import HinderedError
 from rdmp.tls import Certificate
 
 
-class ChannelError(Exception):
+class ChannelError(HinderedError):
     """A switch refused a request, did not answer in time, or is gone."""
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from controller.switches.channel import ChannelError
 from rdmp.participant import Effect, Refused, Transaction
 from rdmp.records import TxProgress
 from rdmp.rpc import RpcError
@@ -111,8 +112,8 @@ async def test_one_slow_transaction_delays_no_other(cluster: Cluster) -> None:
         assert (await slow).state == "committed"
 
 
-async def test_a_failing_stage_is_repeated_and_told(cluster: Cluster) -> None:
-    failures = iter([ValueError("engine is busy"), ValueError("engine is busy")])
+async def test_a_failing_stage_is_repeated_and_told(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    failures = iter([ValueError("a defect"), ChannelError("switch sw2 is not connected")])
 
     async def fail(tx: Transaction, stage: str) -> None:
         if (error := next(failures, None)) is not None:
@@ -124,6 +125,8 @@ async def test_a_failing_stage_is_repeated_and_told(cluster: Cluster) -> None:
         assert ended.finished
         assert running["h1"][0].of("t.1") == ["prepare", *["commit admit"] * 3, "commit neighbours"]
         await until(lambda: any(event.topic == "participant.effect_failed" for event in cluster.events.all()))
+    logged = [(one.levelname, bool(one.exc_info)) for one in caplog.records if "t.1 failed" in one.getMessage()]
+    assert logged == [("ERROR", True), ("WARNING", False)], "only a defect has a traceback"
 
 
 async def test_an_effect_that_cancels_itself_is_a_failure(cluster: Cluster) -> None:
