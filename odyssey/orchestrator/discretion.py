@@ -11,8 +11,8 @@ from odyssey.orchestrator.work import MayHearOf
 from odyssey.state.view import StateView
 
 _WITHHELD = "(not shown: it may tell of another platform)"
-_PLATFORMS = re.compile(r"([\w-]+)/[\w-]+(?![\w/.-])")
-"""Finds the platform of each network that the note of a switch names, as in `service/shop/app`."""
+_PLATFORMS = re.compile(r"(?<![\w-])([\w-]+)/[\w-]+(?![\w/.-])")
+"""Finds the platform of each network that a switch's note names, as in `service/shop/app`; tries each word once."""
 
 
 def is_foreign(lock: str, may_hear_of: MayHearOf) -> bool:

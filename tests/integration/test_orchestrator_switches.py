@@ -139,3 +139,9 @@ def test_notes_of_switches_name_no_other_platform() -> None:
     own = ["service/shop/app: a UDP server", "some can open connections (docs/security.md, Forged answers)"]
     foreign = ["service/bank/db: a UDP server", "whoever bank/db reaches", "network bank/db: VLAN 4000"]
     assert discreet({"notes": {"sw1": own + foreign}}, StateView(), "shop".__eq__) == {"notes": {"sw1": own}}
+
+
+def test_a_note_of_one_long_word_does_not_stop_odysseyd() -> None:
+    """Tried from each of its letters it would take hours."""
+    answer = {"notes": {"sw1": ["a" * 2_000_000]}}
+    assert discreet(answer, StateView(), "shop".__eq__) == answer
