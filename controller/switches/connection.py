@@ -104,6 +104,7 @@ class SwitchConnection:
         self.uncopied: set[str] = set()  # networks to which it has more old connections than are copied
         self.refuses_copies = False
         self.drift = 0
+        self.repair_failed = False
         self.last_verified: datetime | None = None
         self.lock = asyncio.Lock()
 
@@ -210,7 +211,7 @@ class SwitchConnection:
             self.known = None
             await self._read_back(changes, wanted)
         self.known = self.confirmed = wanted  # equal to what was read, and shares its entries with the next intent
-        self.drift, self.filled = 0, True
+        self.drift, self.repair_failed, self.filled = 0, False, True
         self._verified()
 
     async def set_ports(self, switch: Switch, ports: Sequence[int]) -> None:

@@ -299,7 +299,7 @@ class Switches:
             except ChannelError as error:
                 if connection.unfit is None:  # else it is told as a refusal, once in a while
                     _log.warning("switch %s: %s", connection.name, error)
-                pause = RETRY_SECONDS
+                pause, connection.repair_failed = RETRY_SECONDS, connection.is_master(self._tenure)
             await asyncio.sleep(pause)
 
     async def _inspect(self, connection: SwitchConnection, first: bool) -> None:
@@ -484,6 +484,7 @@ class Switches:
                 "unrouted": self._rerouting.unrouted(name),
                 "foreign": connection.foreign if connection else 0,
                 "drift": connection.drift if connection else 0,
+                "repairFailed": connection is not None and connection.repair_failed,
                 "certificateEnds": certificate.ends if certificate is not None else None,
                 "certificateIssuer": certificate.issuer if certificate is not None else None,
                 "lastVerified": verified.isoformat().replace("+00:00", "Z") if verified else None,

@@ -83,8 +83,7 @@ def switches(sight: Sight) -> Iterator[Alarm]:
         if name in sight.away:
             yield _away(sight, name)
         if switch.get("drift"):
-            text = f"{name} has {plural(switch['drift'], 'difference')} from what was decided"
-            yield Alarm(Severity.MINOR, subject, text, f"the controller repairs it; odysseyctl fabric diff {name}")
+            yield _differs(name, switch)
         entries, capacity = switch.get("entries") or 0, switch.get("capacity") or 0
         if capacity and switch.get("needed", 0) > capacity:
             text = f"{name} needs {switch['needed']} entries, and {capacity} fit: changes wait while it refuses them"
@@ -106,6 +105,17 @@ def switches(sight: Sight) -> Iterator[Alarm]:
         if switch.get("refusesCopies"):
             text = f"{name} does not take copies of connections; those that change over to it may break"
             yield Alarm(Severity.MINOR, subject, text, "the log of the controller tells why")
+
+
+def _differs(name: str, switch: Json) -> Alarm:
+    """Once a transaction is given up, nothing else tells that a switch refuses it."""
+    text = f"{name} has {plural(switch['drift'], 'difference')} from what was decided"
+    look = f"odysseyctl fabric diff {name}"
+    if not switch.get("repairFailed"):
+        return Alarm(Severity.MINOR, f"switch/{name}", text, f"the controller repairs it; {look}")
+    text += ", and the repair fails: requests may be lost, closed ways open, and changes wait"
+    remedy = f"{look} tells what differs, the log of the controller why (docs/operations.md, 7)"
+    return Alarm(Severity.MAJOR, f"switch/{name}", text, remedy)
 
 
 def _away(sight: Sight, name: str) -> Alarm:

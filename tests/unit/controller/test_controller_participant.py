@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from ipaddress import IPv4Address
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -19,6 +20,7 @@ from rdmp.participant import Refused
 from rdmp.rpc import RpcError
 from tests.unit.controller import samples, single_tables
 from tests.unit.controller.participant_rig import ADMITTED, NEW, Rig, nodes
+from tests.waiting import until
 
 pytest_plugins = ["tests.unit.controller.participant_rig"]
 
@@ -83,6 +85,17 @@ async def test_a_failing_switch_fails_the_commit_which_can_be_repeated(rig: Rig)
     assert effect.state["binding/shop-app-2"] is None
     assert nodes(rig.switches["sw1"]) == nodes(rig.switches["sw2"])
     assert len(nodes(rig.switches["sw1"])) == 4
+
+
+async def test_a_repair_that_fails_is_told_until_one_succeeds(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    await rig.carry_out(samples.shop())
+    switches = rig.participant.switches
+    with monkeypatch.context() as patch:
+        patch.setattr(type(rig.switches["sw2"]), "apply", AsyncMock(side_effect=ChannelError("table full")))
+        await rig.connect("sw2", 2)
+        await until(lambda: switches.report()["sw2"]["repairFailed"])
+    await switches.bring_all()
+    assert not any(one["repairFailed"] for one in switches.report().values())
 
 
 async def test_a_switch_that_confirms_and_does_nothing_is_found_out(rig: Rig) -> None:

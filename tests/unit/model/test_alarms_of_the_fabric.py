@@ -149,6 +149,13 @@ def test_connections_without_copies_are_minor() -> None:
         assert (found.severity, found.subject, told in found.text) == (Severity.MINOR, "switch/sw1", True)
 
 
+def test_differences_are_major_once_their_repair_fails() -> None:
+    for failed, severity in ((False, Severity.MINOR), (True, Severity.MAJOR)):
+        report = samples.report(samples.shop())
+        report["switches"]["sw1"] |= {"drift": 12, "repairFailed": failed}
+        assert one(sight(fabric=report)).severity is severity
+
+
 def test_ways_that_do_not_fit_are_major() -> None:
     for key, value, told in (("unrouted", ["policy/shop/lb/app"], "lb/app may lose"), ("needed", 1001, "needs 1001")):
         report = samples.report(samples.shop())
