@@ -60,9 +60,10 @@ def past_a_switch(tx: str, state: str, awaited: Iterable[str]) -> str:
     if not whom or state == "preparing":
         return ""
     return (
-        "odysseyctl events --topic participant.effect_failed tells what hinders it; if a switch will never take it: "
-        f"{given_up({'id': tx, 'state': state})}{whom}, then correct the inventory or take that switch out of use "
-        "(docs/operations.md, 7)"
+        "odysseyctl events --topic participant.effect_failed tells what hinders it; wait for a switch or controller "
+        "that restarts; only if a switch will never take it, and at the risk of lost requests: "
+        f"{given_up({'id': tx, 'state': state})}{whom}, then take the change back, correct the inventory, "
+        "or power that switch off and take it out of use (docs/operations.md, 7)"
     )
 
 
