@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator, Mapping, Sequence
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -37,6 +38,12 @@ class Wanted:
     images: str | None
     registry: str | None
     everybody: bool
+    files_from: Sequence[Path]
+
+    @property
+    def places(self) -> list[Path]:
+        """What counts as the project: the user has named it, and no compose file."""
+        return [*(Path(file).parent for file in self.files or ["-"]), *map(Path, self.env_files), *self.files_from]
 
 
 def carry_over(app: App, wanted: Wanted) -> None:
@@ -59,26 +66,50 @@ def carry_over(app: App, wanted: Wanted) -> None:
         made = imported(project, look, options)
     except ComposeError as error:
         raise Failure("\n  ".join(["the import is refused:", *str(error).splitlines()]), Exit.REFUSED) from error
-    values = {name: _value(said, name, project) for name, said in made.secrets.items()} if wanted.secrets else {}
+    values = _values(made, project, found, wanted) if wanted.secrets else {}
     if not wanted.to and Path(to).is_symlink():
         raise Failure(f"{to} is a link, to {os.path.realpath(to)}; remove it, or name a file with --to", Exit.REFUSED)
     if to != "-":
         _write(app, Path(to), made.document, force=wanted.force)
     for name, value in values.items():
         require_done(give(app, made.document["platform"], name, value, CallOptions()))
-    _tell(app, _with_strays(made, found, wanted), to)
+    _tell(app, _with_steps(made, found, wanted, to), to)
 
 
-def _with_strays(made: Imported, found: Sequence[str], wanted: Wanted) -> Imported:
-    """Let the report name what the compose files take from elsewhere: a link does not show that in them."""
-    own = [*(Path(file).parent for file in wanted.files or ["-"]), *map(Path, wanted.env_files)]
+def _strays(made: Imported, paths: Iterable[str], wanted: Wanted) -> str:
+    """Those of `paths` and of the files of secrets that lie outside the project: a link does not show that."""
     secrets = [said["file"] for said in made.secrets.values() if os.path.exists(said.get("file", ""))]
-    strays = sorted({str(real) for path in (*found, *secrets) if (real := outside(Path(path), own))})
-    if not strays:
-        return made
-    step = f"Look whether the platform may have what lies outside the project: {', '.join(strays)}. "
-    step += 'For those among its "files", plan and apply need --files-from'
-    return replace(made, report=replace(made.report, steps=(step, *made.report.steps)))
+    reals = (outside(Path(path), wanted.places) for path in (*paths, *secrets))
+    return ", ".join(sorted({str(real) for real in reals if real}))
+
+
+def _values(made: Imported, project: Project, found: Sequence[str], wanted: Wanted) -> dict[str, bytes]:
+    """The secrets to set. Nodes that run get them at once, so a warning would come too late. Raises Failure."""
+    by_variable = any("environment" in said for said in made.secrets.values())
+    if strays := _strays(made, (path for path in found if by_variable and Path(path).name == ".env"), wanted):
+        advice = "If the platform may have that, name each file or its folder with --files-from"
+        raise Failure(f"--secrets would take values from outside the project: {strays}", Exit.REFUSED, advice=advice)
+    return {name: _value(said, name, project) for name, said in made.secrets.items()}
+
+
+def _with_steps(made: Imported, found: Sequence[str], wanted: Wanted, to: str) -> Imported:
+    """Let the report begin with what is taken from elsewhere, and end with the commands for the document."""
+    words = shlex.join((to, *_files_from(made.document, Path(to).parent, wanted.places)))
+    report = made.report.with_step(f"odysseyctl platform plan {words}, then odysseyctl platform apply {words}")
+    if strays := _strays(made, found, wanted):
+        step = f"Look whether the platform may have what lies outside the project: {strays}. "
+        step += 'For those among its "files", plan and apply need --files-from'
+        report = replace(report, steps=(step, *report.steps))
+    return replace(made, report=report)
+
+
+def _files_from(document: Mapping[str, Any], folder: Path, places: Iterable[Path]) -> Iterator[str]:
+    """The options by which a document in `folder` gets its files from `places`."""
+    files = (file for network in document["networks"].values() for file in network.get("files", {}).values())
+    far = [real for file in files if "from" in file and (real := outside(folder / file["from"], [folder]))]
+    for place in dict.fromkeys(places):
+        if not all(outside(path, [place]) for path in far):
+            yield from ("--files-from", str(place))
 
 
 def _write(app: App, path: Path, document: Mapping[str, Any], *, force: bool) -> None:
@@ -111,10 +142,9 @@ def _tell(app: App, made: Imported, to: str) -> None:
         for line in made.report.lines():
             app.out.note(line)
         return
-    report = made.report.with_step(f"odysseyctl platform plan {to}, then odysseyctl platform apply {to}")
-    app.out.answer({"document": to, **report.to_json()})
+    app.out.answer({"document": to, **made.report.to_json()})
     app.out.line(f"{to}: platform {made.document['platform']}, {', '.join(made.document['networks'])}")
-    for line in report.lines():
+    for line in made.report.lines():
         app.out.line(line)
 
 

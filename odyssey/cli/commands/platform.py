@@ -24,7 +24,7 @@ _files_option = click.option(
     "--files-from",
     multiple=True,
     type=click.Path(path_type=Path),
-    help='A file or folder that "from" may read, beside the folder of FILE.',
+    help="A file or folder that may be read, beside the folder of FILE.",
 )
 
 
@@ -78,6 +78,7 @@ def plan(app: App, /, file: str, files_from: tuple[Path, ...], **options: Any) -
 @click.option("--images", metavar="FILE", help="What `docker image inspect` prints: ports and volumes.")
 @click.option("--registry", metavar="HOST", help="Where images come from that name none: docker.io, or a mirror of it.")
 @click.option("--all-talk", "everybody", is_flag=True, help="Leave open whatever Compose leaves open.")
+@_files_option
 def import_(app: App, /, **options: Any) -> None:
     """Write a platform document for compose FILES, and tell what became of each key.
 

@@ -4,7 +4,9 @@
 from __future__ import annotations
 
 import json
+import shlex
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -191,3 +193,47 @@ def test_a_project_does_not_choose_where_its_document_is_written(ctl: Ctl, folde
 def test_a_project_adds_no_command_to_those_of_the_report(ctl: Ctl, folder: Path) -> None:
     (folder / "compose.yaml").write_text("services: {a: {image: a, secrets: [s]}}\nsecrets: {s: {file: x; id}}")
     assert "secret set shop/s < 'x; id'" in ctl("platform", "import").stdout
+
+
+@pytest.mark.parametrize(
+    ("here", "words"),
+    [
+        ("shop", []),
+        ("shop", ["--to", "../my documents/a.json"]),
+        ("shop", ["-", "--to", "../my documents/a.json"]),
+        ("my documents", ["../shop/compose.yaml"]),
+        ("my documents", ["../shop/compose.yaml", "--to", "-"]),
+    ],
+)
+def test_the_apply_that_the_report_tells_finds_the_files_of_the_project(
+    ctl: Ctl, daemon: FakeDaemon, folder: Path, monkeypatch: pytest.MonkeyPatch, here: str, words: list[str]
+) -> None:
+    (folder.parent / "my documents").mkdir()
+    monkeypatch.chdir(folder.parent / here)
+    made = ctl("platform", "import", "--border", "edge", *words, input=COMPOSE)
+    told = shlex.split((made.stdout + made.stderr).rpartition("then odysseyctl")[2])
+    ctl(*told, input=made.stdout)
+    assert "listen 80;" in str(daemon.calls)
+    assert ("--files-from" in told) is bool(words)
+
+
+def test_the_apply_that_the_report_tells_allows_only_what_was_named(ctl: Ctl, folder: Path) -> None:
+    (folder.parent / "key").write_text("hush")
+    (folder / "compose.yaml").write_text("services: {a: {image: a, volumes: ['../key:/x']}}")
+    assert ctl("platform", "import").stdout.endswith("apply shop.json\n")
+    assert ctl("platform", "import", "--files-from", "../key").stdout.endswith("apply shop.json --files-from ../key\n")
+
+
+@pytest.mark.parametrize("source", ["file: ../key", "file: .env", "environment: A"])
+def test_a_secret_is_set_from_a_file_outside_the_project_only_if_that_is_named(
+    ctl: Ctl, folder: Path, monkeypatch: pytest.MonkeyPatch, source: str
+) -> None:
+    monkeypatch.setattr("odyssey.cli.composing.give", give := Mock())
+    monkeypatch.setattr("odyssey.cli.composing.require_done", Mock())
+    (key := folder.parent / "key").write_text("A=b")
+    (folder / ".env").symlink_to(key)
+    (folder / "compose.yaml").write_text(f"services: {{a: {{image: a, secrets: [s]}}}}\nsecrets: {{s: {{{source}}}}}")
+    assert f"outside the project: {key}" in ctl("platform", "import", "--secrets").stderr
+    assert not give.called and not (folder / "shop.json").exists()
+    ctl("platform", "import", "--secrets", "--files-from", str(key))
+    assert give.called
