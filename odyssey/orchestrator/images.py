@@ -83,6 +83,7 @@ class Images:
         self._pulls: WeakValueDictionary[tuple[str | None, ...], asyncio.Semaphore] = WeakValueDictionary()
         self._alarms: dict[str, Alarm] = {}  # by image
         self._copying: dict[str | None, asyncio.Task[None]] = {}  # by the platform that pulls; None: between hosts
+        self._choosing = asyncio.Lock()
 
     def alarms(self) -> Sequence[Alarm]:
         """Images of nodes of which the last round could make no second copy."""
@@ -317,7 +318,9 @@ class Images:
     async def _copy(self, image: str, hosts: Collection[str]) -> str:
         """Get an image to one of these hosts; returns why it could not be done, else nothing. Raises RpcError."""
         why = ""
-        for host in [one for one in await self._by_room() if one in hosts][:TAKERS]:
+        async with self._choosing:  # it asks every host, and there may be more platforms than one answers calls
+            takers = [one for one in await self._by_room() if one in hosts][:TAKERS]
+        for host in takers:
             fetch = Fetch(host, None, image) if has_digest(image) else Fetch(host, image, None)
             if not (failed := await self.bring([fetch])):
                 return ""

@@ -89,3 +89,20 @@ async def test_a_registry_that_hangs_holds_up_neither_the_copies_of_others_nor_t
                 assert {await asked.get() for _ in expected} == expected
             assert asked.empty() and len(images.alarms()) == 2
             over.set()
+
+
+async def test_the_copies_of_many_platforms_leave_an_agent_room_to_tell_its_health() -> None:
+    waiting, most = 0, 0
+
+    async def listed(*_: object) -> dict[str, object]:
+        nonlocal waiting, most
+        most = max(most, waiting := waiting + 1)
+        await asyncio.sleep(0)
+        waiting -= 1
+        return {"disk": {"free": 1}}
+
+    ask = AsyncMock(return_value={"image": "any"})
+    questions = Mock(agents=lambda: ["h2"], try_ask=listed, holdings=AsyncMock(return_value={}), ask=ask)
+    images = Images(Mock(), Mock(state=lambda: Mock(inventory=None)), questions)
+    await asyncio.gather(*(images._copy(f"a.example/app@sha256:{one:064}", ["h2"]) for one in range(100)))
+    assert (most, ask.call_count) == (1, 100)
