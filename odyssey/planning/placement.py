@@ -30,6 +30,8 @@ from odyssey.planning.volumes import mounts, other_owner
 from rdmp.texts import plural
 from schemas import Fault
 
+SECRETS_TOLD = 8
+"""Of those that a host lacks for one network: each takes a sentence."""
 _Rank = tuple[bool, bool, tuple[int, ...], bool, tuple[int, ...], bool, int, int, float, str]
 """The lowest host is chosen; its name comes last."""
 
@@ -375,7 +377,9 @@ class Allocator:
         if not image.runs_on(name):
             return f"does not have image {image.reference}"
         lacks = (self._lacks(holdings, network, secret) for secret in sorted(network.secret_names))
-        return next(filter(None, lacks), None)
+        missing = list(filter(None, lacks))
+        more = f"; and {len(missing) - SECRETS_TOLD} more" if len(missing) > SECRETS_TOLD else ""
+        return "; ".join(missing[:SECRETS_TOLD]) + more or None
 
     def _lacks(self, holdings: Holdings, network: Network, secret: str) -> str | None:
         """Why a node here could not have a secret; None if it could. One that was set is brought from where it is."""

@@ -230,6 +230,13 @@ def test_a_secret_that_no_host_has_is_told_once() -> None:
     assert message.endswith("; h1, h2, h3: secret token is missing")
 
 
+@pytest.mark.parametrize(("names", "end"), [("ab", "h3: no a; no b"), ("abcdefghij", "no g; no h; and 2 more")])
+def test_missing_secrets_are_told_together(names: str, end: str) -> None:
+    state, missing = snapshot(), {f"shop/{name}": f"no {name}" for name in names}
+    state = replace(state, holdings={host: replace(held, secrets=missing) for host, held in state.holdings.items()})
+    assert refusal(one(secrets={name: f"/{name}" for name in names}), state)["$.networks.app"].endswith(end)
+
+
 def test_a_host_that_does_not_tell_what_it_has_gets_nothing() -> None:
     state = snapshot()
     silent = replace(state, holdings={host: held for host, held in state.holdings.items() if host != "h2"})
