@@ -46,8 +46,8 @@ def make_database(url: str, password_file: Path | None, timeout: float) -> Datab
     if _PASSWORD.search(url):
         raise ConfigError("[store] url holds a password; put it into a file of mode 0600, named by password_file")
     if phrase := _PASS_PHRASE.search(unquote(url)):
-        remedy = "take it out, remove it from the key with openssl pkey, and give that file mode 0600"
-        raise ConfigError(f"[store] url holds the pass phrase of a key ({phrase[1]}); {remedy}")
+        # No refusal: that would end odysseyd at an upgrade, and the phrase alone opens nothing.
+        _log.warning("[store] url holds the pass phrase of a key (%s), so only its file's mode protects it", phrase[1])
     if (found := _DATABASES.get(url.partition("://")[0])) is None:
         known = ", ".join(f"{scheme}://" for scheme in _DATABASES)
         raise ConfigError(f"[store] url must begin with one of {known}; leave it out for SQLite")
@@ -56,8 +56,9 @@ def make_database(url: str, password_file: Path | None, timeout: float) -> Datab
             content = Path(unquote(file)).read_bytes()
         except OSError as error:
             raise ConfigError(f"[store] url: {option} {file} cannot be read: {error.strerror}") from error
-        if _ENCRYPTED.search(content):  # OpenSSL would ask at the terminal
-            raise ConfigError(f"[store] url: the key in {file} has a pass phrase; remove that with: openssl pkey")
+        if _ENCRYPTED.search(content) and not phrase:  # OpenSSL would ask at the terminal
+            remedy = "remove that with openssl pkey, which does not copy a certificate of the same file"
+            raise ConfigError(f"[store] url: the key in {file} has a pass phrase; {remedy}")
     extra, name = found
     password = _Password(password_file) if password_file else lambda: None
     try:

@@ -26,7 +26,6 @@ def test_they_are_found_among_options_that_semicolons_part(tmp_path: Path) -> No
         "postgresql://db/odyssey?sslpassword",
     ],
 )
-def test_a_pass_phrase_in_the_url_is_refused_and_not_repeated(url: str) -> None:
-    with pytest.raises(ConfigError, match="holds the pass phrase") as refused:
-        make_database(f"{url}=hush", None, 1)
-    assert "hush" not in str(refused.value)
+def test_a_pass_phrase_in_the_url_is_warned_of_and_not_repeated(url: str, caplog: pytest.LogCaptureFixture) -> None:
+    make_database(f"{url}=hush", None, 1)
+    assert "holds the pass phrase" in caplog.text and "hush" not in caplog.text
