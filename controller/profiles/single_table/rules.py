@@ -10,6 +10,7 @@ from controller.entries.addresses import format_mac
 from controller.intent.fabric import Binding, Intent, Inventory, Phase, Refusal, Station, Switch
 from controller.profiles.base import Capabilities
 from controller.profiles.single_table.ways import SINGLE_TABLE_PROFILES
+from rdmp.texts import named
 
 NAMED_PAIRS = 3
 """How many pairs of nodes of one host a refusal names; the rest is counted."""
@@ -111,6 +112,7 @@ def notes(intent: Intent, switch: str, can: Capabilities) -> Iterator[str]:
             what = f"port {number} cannot be matched (matchesInPort: no), so what it receives is believed to come from"
             yield f"{what} switch {far.switch}; connect nothing else there"
     yield from _open_from_outside(intent, inventory, switch)
+    yield from _on_both_kinds(inventory, switch)
     here = _nodes_here(intent, inventory, switch)
     if not here:
         return
@@ -130,6 +132,15 @@ def notes(intent: Intent, switch: str, can: Capabilities) -> Iterator[str]:
             yield f"{service.key}: clients on this switch get no member without pins"
         elif service.address6 is not None and can.ipv6:
             yield f"{service.key}: clients on this switch reach it by IPv4 only: pins are IPv4 prefixes"
+
+
+def _on_both_kinds(inventory: Inventory, switch: str) -> Iterator[str]:
+    """Yield who changes between this switch, which goes by pins, and one that goes by slots."""
+    others = {name for name, one in inventory.switches.items() if one.profile not in SINGLE_TABLE_PROFILES}
+    stations: list[Station] = [*inventory.hosts.values(), *inventory.borders.values()]
+    if both := sorted(one.name for one in stations if switch in one.homes and not others.isdisjoint(one.homes)):
+        reset = "a change to the other cable, and back, resets connections to service addresses"
+        yield f"{named(both)}: {reset}, for Open vSwitch chooses other members; use two switches of one kind"
 
 
 def _open_from_outside(intent: Intent, inventory: Inventory, switch: str) -> Iterator[str]:

@@ -99,7 +99,8 @@ class SingleTableTurmoil(Turmoil):
 
     async def _go(self, lab: Lab, options: Options, note: Note, folder: Path) -> Report:
         await tagging.apply(World(lab, document(count=2, extra=False)), self.profiles, folder)
-        return await _SingleTableRun(lab, options, note, folder).go()
+        run = _MixedRun if "openvswitch" in self.profiles else _SingleTableRun
+        return await run(lab, options, note, folder).go()
 
 
 class MixedTurmoil(SingleTableTurmoil):
@@ -145,6 +146,8 @@ class _Run:
             await self._recovered("at the end")
             counts = {name: await load.finish() for name, load in loads.items()}
             lost = {name: load.lost for name, load in loads.items()}
+        for fault, struck, started in self._killed:
+            self._away[fault.name].append((struck, fault.ready(started) + fault.back))
         resets = self._judge(lost, await self._moves())
         await self._world.settled()  # a host that has just booted is yet to connect, and then to stop its old nodes
         await self._apply(count=2, extra=False)
@@ -164,8 +167,6 @@ class _Run:
 
     def _judge(self, lost: dict[str, list[Lost]], moves: list[Outage]) -> int:
         """Note as violations the lost requests that nothing explains; returns how many of all were reset."""
-        for fault, struck, started in self._killed:
-            self._away[fault.name].append((struck, fault.ready(started) + fault.back))
         begun = self._begun
         outages = [*self._outages(), *self._returns(frozenset(name for name in lost if "kept" in name) - EDGE), *moves]
         for name, items in lost.items():
@@ -334,12 +335,16 @@ class _Run:
 
     def _returns(self, kept: frozenset[str]) -> Iterator[Outage]:
         """The host of the clients goes back to a switch that has not learned their connections (docs/fabric.md)."""
+        for one, back in self._changeovers():
+            yield Outage(f"{one.fault} is used again", one.mended, back, kept, RESET)
+
+    def _changeovers(self) -> Iterator[tuple[_Costly, float]]:
+        """The faults that may move the host of the clients to its other switch, and when it is back."""
         host = self._lab.settings.hosts[0]
         away = [[*self._away.get("controller", ()), *self._away.get(f"agent-{host}", ())], ()]
         for one in self._costly:
             if host in one.fault.returns:
-                back = found(one.works, one.fault.returns[host], away)
-                yield Outage(f"{one.fault} is used again", one.mended, back, kept, RESET)
+                yield one, found(one.works, one.fault.returns[host], away)
 
     async def _filled(self, fault: SwitchOff) -> None:
         """Wait until the controller has filled a switch that came back empty."""
@@ -394,13 +399,23 @@ class _SingleTableRun(_Run):
             tagging.tag(self._lab)
 
     async def _moves(self) -> list[Outage]:
-        told = await events(self._world, "node.withdrawn", "node.fenced", "tx.finished")
+        told = await events(self._world, "node.retired", "node.fenced", "tx.finished")
         timed = [(one["data"], datetime.fromisoformat(one["time"]).timestamp()) for one in told]
         finished = {data["tx"]: when for data, when in timed}
         return [
             Outage(f"{data['node']} loses its pins", when, finished[data["tx"]] + faults.MOVE, None, RESET)
             for data, when in timed
             if data.get("node", "").startswith(f"{self._world.platform}-web-")
+        ]
+
+
+class _MixedRun(_SingleTableRun):
+    """Also allows resets while a host changes between a switch that goes by pins and one that goes by slots."""
+
+    async def _moves(self) -> list[Outage]:
+        return await super()._moves() + [
+            Outage(f"{one.fault} changes the kind of switch", one.struck, back + faults.MOVE, None, RESET)
+            for one, back in self._changeovers()
         ]
 
 
