@@ -153,6 +153,14 @@ def test_a_return_is_told_by_its_port_alone() -> None:
     assert any("source port" in note for note in PROFILES["nexus9000"].notes(compilation.intent, "sw1"))
 
 
+@pytest.mark.parametrize(("other", "told"), [("openvswitch", ["h1, h2"]), ("alliedtelesis", [])])
+def test_hosts_on_both_kinds_of_switch_are_told(other: str, told: list[str]) -> None:
+    documents = shop()
+    documents["inventory"]["fabric"]["switches"]["sw2"]["profile"] = other
+    notes = samples.compiled(documents).notes("sw1")
+    assert [note.partition(":")[0] for note in notes if "resets connections" in note] == told
+
+
 def reaching(network: str) -> dict[str, Any]:
     reach = {"network": network, "border": "edge", "ports": [{"protocol": "tcp", "port": 443}]}
     return {f"reach/{network}/edge": reach}
