@@ -38,7 +38,7 @@ from tests.integration.agent_support import (
 )
 from tests.integration.rdmp_support import FAST, Echo
 from tests.unit.security.token_memory import MemoryTokenStore
-from tests.waiting import until
+from tests.waiting import PATIENCE, until
 
 ROOT = Path(__file__).parents[2]
 COMMAND = (sys.executable, "-c", "from agents.daemon import main; main()")
@@ -103,7 +103,7 @@ reconnect_max = 0.2
         process = await asyncio.create_subprocess_exec(
             *COMMAND, *arguments, cwd=ROOT, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
         )
-        output, _ = await asyncio.wait_for(process.communicate(), 30)
+        output, _ = await asyncio.wait_for(process.communicate(), PATIENCE)
         assert process.returncode is not None
         return process.returncode, output.decode()
 
@@ -122,7 +122,7 @@ reconnect_max = 0.2
     async def end(self, number: signal.Signals = signal.SIGTERM) -> int:
         assert self.process is not None
         self.process.send_signal(number)
-        code = await asyncio.wait_for(self.process.wait(), 20)
+        code = await asyncio.wait_for(self.process.wait(), PATIENCE)
         await until(lambda: not any(peer.name == "h1" for peer in self.hub.peers()))
         return code
 

@@ -24,7 +24,7 @@ from rdmp.rpc import RpcError
 from rdmp.tls import TlsFiles
 from tests.integration import orchestra as world
 from tests.integration.orchestra import Orchestra
-from tests.waiting import until
+from tests.waiting import PATIENCE, until
 
 GRACE = 3.0
 """Seconds after a start in which nobody counts as away."""
@@ -134,7 +134,7 @@ async def test_a_change_that_waits_for_long_hides_no_node_that_died(
     scaled = asyncio.create_task(
         shop.serve("scaleNetwork", "s", {"platform": "shop", "Network": {"name": "app", "count": 3}})
     )
-    await asyncio.wait_for(shop.members[client].reached.wait(), 10)
+    await asyncio.wait_for(shop.members[client].reached.wait(), PATIENCE)
     await shop.leave(client)
     await scaled
     new = "shop-app-3"  # it stood by

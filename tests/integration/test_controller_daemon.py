@@ -27,7 +27,7 @@ from tests.integration.controller_process import Daemon
 from tests.integration.controller_support import Lab, Pki, server
 from tests.integration.rdmp_support import FAST, Echo, Recorder
 from tests.unit.controller import samples
-from tests.waiting import until
+from tests.waiting import PATIENCE, until
 
 pytest_plugins = ["tests.integration.controller_fixtures"]
 
@@ -222,7 +222,7 @@ async def test_a_second_controller_with_one_journal_is_refused(site: Site) -> No
     second.folder = site.daemon.folder
     await second.start()
     assert second.process is not None
-    assert await asyncio.wait_for(second.process.wait(), 15) == 78
+    assert await asyncio.wait_for(second.process.wait(), PATIENCE) == 78
     assert "another controller holds" in site.daemon.log()
 
 

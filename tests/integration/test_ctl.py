@@ -26,6 +26,7 @@ from rdmp.hub import Hub
 from rdmp.rpc import PeerAbsent, ProgressSender, RpcError
 from rdmp.tls import Caller, Identity, TlsFiles
 from schemas import Fault
+from tests.waiting import PATIENCE
 
 
 @dataclass
@@ -167,7 +168,7 @@ async def test_faults_come_through(site: Site) -> None:
 async def test_a_call_survives_a_restart_of_the_hub(site: Site) -> None:
     socket = str(site.folder / "odysseyd.sock")
     process = await site.ctl("--socket", socket, "network", "scale", "shop/app", "1", "--id", "mine")
-    await asyncio.wait_for(site.handler.started.wait(), 30)
+    await asyncio.wait_for(site.handler.started.wait(), PATIENCE)
     await site.stop()
     site.handler.released.set()
     await site.start()

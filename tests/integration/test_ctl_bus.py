@@ -22,7 +22,7 @@ from rdmp.rpc import RpcError
 from rdmp.tls import TlsFiles
 from tests.integration.orchestra import INVENTORY, PLATFORM, Orchestra
 from tests.integration.test_ctl_odysseyd import Desk
-from tests.waiting import until
+from tests.waiting import PATIENCE, until
 
 _PROGRAM = (sys.executable, "-c", "from odyssey.cli import main; main()")
 
@@ -158,7 +158,7 @@ async def test_a_participant_that_never_answers_is_given_up_and_told_when_it_is_
     shop.orchestra.impatient()
     adding = start_call(shop, "stuck")
     tx = (await open_transaction(shop))["id"]
-    await asyncio.wait_for(controller.reached.wait(), 20)
+    await asyncio.wait_for(controller.reached.wait(), PATIENCE)
     await shop.orchestra.leave("controller")
     assert (await open_transaction(shop))["absent"] == ["controller"]
     assert (await adding)["state"] == "pending"
@@ -193,7 +193,7 @@ async def test_who_was_given_up_stays_so_when_odysseyd_dies_in_between(
     shop.orchestra.impatient()
     adding = start_call(shop, "stuck")
     tx = (await open_transaction(shop))["id"]
-    await asyncio.wait_for(controller.reached.wait(), 20)
+    await asyncio.wait_for(controller.reached.wait(), PATIENCE)
     await shop.orchestra.leave("controller")
     assert (await adding)["state"] == "pending"
     with monkeypatch.context() as dying:

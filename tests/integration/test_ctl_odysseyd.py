@@ -14,6 +14,7 @@ import pytest
 
 from odyssey.security.ca import CertificateAuthority
 from tests.integration.orchestra import HOSTS, PLATFORM, ROOT, Orchestra
+from tests.waiting import PATIENCE
 
 SHOP = str(ROOT / "examples/shop/platform.json")
 LAB = str(ROOT / "examples/lab/inventory.json")
@@ -139,7 +140,7 @@ async def test_a_restart_of_odysseyd_in_the_middle_of_a_call(shop: Desk) -> None
     controller = shop.orchestra.members["controller"]
     controller.gates["prepare"] = asyncio.Event()
     process = await shop.start("node", "add", "app", "--id", "mine")
-    await asyncio.wait_for(controller.reached.wait(), 30)
+    await asyncio.wait_for(controller.reached.wait(), PATIENCE)
     await shop.orchestra.stop()
     controller.gates.pop("prepare").set()
     await shop.orchestra.start()

@@ -13,7 +13,7 @@ import pytest
 from odyssey.orchestrator.appointment import EPOCH_BITS
 from rdmp.rpc import RpcError
 from tests.integration.orchestra import INVENTORY, LIMITS, PLATFORM, Orchestra
-from tests.waiting import until
+from tests.waiting import PATIENCE, until
 
 FIRST, SECOND = "controller", "controller-2"
 
@@ -122,7 +122,7 @@ async def test_a_controller_that_dies_in_a_stage_is_not_waited_for(orchestra: Or
     victim = orchestra.members[leader]
     victim.gates["admit"] = asyncio.Event()
     call = asyncio.create_task(orchestra.serve("addNode", "more", app(3)))
-    await asyncio.wait_for(victim.reached.wait(), 10)
+    await asyncio.wait_for(victim.reached.wait(), PATIENCE)
     await orchestra.leave(leader)
     answer = await asyncio.wait_for(call, 20)
     assert answer["state"] == "done", answer
@@ -143,7 +143,7 @@ async def test_a_controller_that_dies_before_its_vote_costs_one_more_attempt(orc
     victim = orchestra.members[leader if role == "leader" else follower]
     victim.gates["prepare"] = asyncio.Event()
     call = asyncio.create_task(orchestra.serve("addNode", "more", app(1)))
-    await asyncio.wait_for(victim.reached.wait(), 10)
+    await asyncio.wait_for(victim.reached.wait(), PATIENCE)
     await orchestra.leave(victim.name)
     answer = await asyncio.wait_for(call, 20)
     assert answer["state"] == "done", answer

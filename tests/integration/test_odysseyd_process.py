@@ -12,6 +12,7 @@ import pytest
 
 from odyssey.security.ca import CertificateAuthority
 from tests.imports import ROOT
+from tests.waiting import PATIENCE
 
 CONFIG, FAILED = 78, 1
 
@@ -38,7 +39,7 @@ class Daemon:
             f"{limit} exec {sys.executable} -m odyssey.daemon --config {config}", cwd=ROOT,
             stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
         )  # fmt: skip
-        output, _ = await asyncio.wait_for(process.communicate(), 30)
+        output, _ = await asyncio.wait_for(process.communicate(), PATIENCE)
         assert process.returncode is not None
         told = [line for line in output.decode().splitlines() if line.startswith("odysseyd: ")]
         assert len(told) == 1 and "Traceback" not in output.decode(), output.decode()

@@ -195,7 +195,7 @@ async def test_a_member_that_leaves_after_its_vote_gets_the_decision_later(shop:
     gate = member.gates["neighbours"] = asyncio.Event()
     shop.impatient()
     call = asyncio.create_task(shop.serve("addNode", "more", app(1)))
-    await asyncio.wait_for(member.reached.wait(), 5)
+    await asyncio.wait_for(member.reached.wait(), PATIENCE)
     await shop.leave(host)
     answer = await call
     assert answer["state"] == "pending"

@@ -87,7 +87,7 @@ async def test_a_host_that_goes_away_in_the_middle_is_left_out(orchestra: Orches
     lost.gates["prepare"] = asyncio.Event()
     three = {"platform": "shop", "Network": {"name": "app", "Node": {"count": 3}}}
     call = asyncio.create_task(orchestra.serve("addNode", "up", three))
-    await asyncio.wait_for(lost.reached.wait(), 5)
+    await asyncio.wait_for(lost.reached.wait(), PATIENCE)
     await orchestra.leave("h1")
     assert (await call)["state"] == "done"
     assert sorted(await hosts(orchestra)) == ["shop-app-1", "shop-app-2", "shop-app-3"]
@@ -155,7 +155,7 @@ async def test_a_host_that_is_lost_while_it_is_told_holds_up_nobody(orchestra: O
     lost.gates["prepare"] = asyncio.Event()  # its node has to hear of the new network, whose image nobody knew before
     more = platform({"app": network(30, count=1, dependsOn={"db": opening(80)}), "db": network(31, image="shop-db:2")})
     call = asyncio.create_task(orchestra.serve("addPlatform", "more", {"document": more}))
-    await asyncio.wait_for(lost.reached.wait(), 5)
+    await asyncio.wait_for(lost.reached.wait(), PATIENCE)
     await orchestra.leave(lost.name)
     assert (await call)["state"] == "done"
 
