@@ -119,6 +119,17 @@ class CallBook:
         found = await self._store.get(PREFIX + call_id)
         return Call.parse(found) if found else None
 
+    async def require_unused(self, call_id: str, view: StateView) -> None:
+        """See that a new call has transactions of its own: those of one that is no longer kept may still stand."""
+        if is_joint(call_id):  # its transactions would not wait for agents
+            raise RpcError("call_id_reused", f"call id {call_id} is like those of odysseyd itself; choose another id")
+        if f"{call_id}.1" in view.entries and await self.find(call_id) is None:
+            raise RpcError(
+                "call_id_reused",
+                f"call id {call_id} was used before, and its answer is no longer kept; choose another id"
+                f" (odysseyctl tx show {call_id}.1 tells what it did)",
+            )
+
     async def repeated(self, request: Mapping[str, Any]) -> Call | None:
         """The call that `request` repeats, or None. It writes nothing, so it answers while the store is away."""
         found = await self.find(request["id"])

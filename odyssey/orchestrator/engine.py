@@ -108,7 +108,7 @@ class Engine:
         self, request: Mapping[str, Any], subject: str, wish: Wish, may_hear_of: MayHearOf
     ) -> Work | Mapping[str, Any]:
         """The running work of a call, or its answer if it is over."""
-        await self._require_unused(request["id"])
+        await self._calls.require_unused(request["id"], self._view)
         if (call := await self._calls.repeated(request)) is None:
             self.halt.check()
             call = await self._calls.open(request, subject)
@@ -126,17 +126,6 @@ class Engine:
             if call.goal is None:  # nothing of it was begun: whoever repeats it says it all again
                 await self._calls.forget(call)
             raise
-
-    async def _require_unused(self, call_id: str) -> None:
-        """See that a new call has transactions of its own: those of one that is no longer kept may still stand."""
-        if is_joint(call_id):  # its transactions would not wait for agents
-            raise RpcError("call_id_reused", f"call id {call_id} is like those of odysseyd itself; choose another id")
-        if f"{call_id}.1" in self._view.entries and await self._calls.find(call_id) is None:
-            raise RpcError(
-                "call_id_reused",
-                f"call id {call_id} was used before, and its answer is no longer kept; choose another id"
-                f" (odysseyctl tx show {call_id}.1 tells what it did)",
-            )
 
     def seen(self) -> Snapshot:
         """What is known without asking anybody, for decisions; `reserved` is whatever somebody works on."""
@@ -279,6 +268,8 @@ class Engine:
                 work.call = await self._calls.save(replace(work.call, state="running"))
                 end = End.unwatched(error, self._view.state(), back).led_back(await self._undo(work, back, let_go=True))
                 return await self._end(work, Plan(self._view.index, (), (), frozenset()), end)
+            if given_up := work.superseded(self._view):
+                return await self._end(work, Plan(self._view.index, (), (), frozenset()), End.watched(given_up))
             work.fix(goal)
             work.call = replace(work.call, state="running")
             if not (planned.steps and isinstance(planned.steps[0], TransactionStep)):  # else it is stored with that
@@ -408,7 +399,7 @@ class Engine:
             has_them = work.undoing and not work.outdated
             if has_them or self._commons.take(work, planned.locks, borrows=goal.is_urgent(snapshot)):
                 work.placements, work.outdated, work.overtaken = planned.placements(), False, False
-                if tell:
+                if tell and not work.superseded(self._view):
                     work.tell({
                         "kind": "plan", "index": planned.index, "changes": planned.to_json()["changes"],
                         "notes": list(planned.notes),

@@ -8,7 +8,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from odyssey.model.naming import network_document
+from odyssey.model.naming import network_document, rollout_document
+from odyssey.model.revisions import Rollout
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.transaction_alarms import past_a_switch
 from odyssey.model.waits import Cause, Wait
@@ -16,8 +17,8 @@ from odyssey.orchestrator.calls import Call
 from odyssey.orchestrator.steps import Outcome
 from odyssey.planning.goals import Goal, RevertGoal
 from odyssey.planning.revise import failed_updates
-from odyssey.planning.steps import Plan, PlanOptions
-from odyssey.planning.watching import Standing
+from odyssey.planning.steps import Plan, PlanOptions, WatchStep
+from odyssey.planning.watching import Standing, stands
 from odyssey.services import Wish, handle
 from odyssey.state.view import StateView
 from rdmp.rpc import RpcError
@@ -135,6 +136,20 @@ class Work:
         undone = {one["id"] for one in earlier if answer.get("error", {}).get("undone")}
         known = (*earlier, *view.summaries(self.call.transactions))
         return any(one["state"] == "committed" and one["id"] not in undone for one in known)
+
+    def superseded(self, view: StateView) -> list[Standing]:
+        """The updates of a call that was cut off which others have given up since, as it would have seen by watching.
+
+        odysseyctl takes such a call up unasked, and its plan would overrule an undo or a newer apply.
+        """
+        if self.call.state != "interrupted":
+            return []
+        records = (view.entries[tx].record for tx in self.call.transactions if tx in view.entries)
+        last = {key: it for one in records if one.state == "committed" for key, it in one.changes.items()}
+        prefix = rollout_document("")
+        rollouts = {key: Rollout.parse(it) for key, it in last.items() if it and key.startswith(prefix)}
+        step = WatchStep({key.removeprefix(prefix): one.to for key, one in rollouts.items() if one.active})
+        return [one for one in stands(view.state(), step, {}) if one.code == "superseded"]
 
     def require_index(self, index: int) -> None:
         """Raise RpcError if the call has not begun, and was planned at another index."""

@@ -215,3 +215,23 @@ async def test_a_task_or_a_stop_ends_before_it_goes_back(world: World, title: st
     ends.set()
     with patch.object(Outlook, "served", return_value=999):
         assert (await error_of(world, call))["undone"] and not early
+
+
+@pytest.mark.parametrize("whole", [False, True])
+async def test_an_apply_that_is_taken_up_does_not_overrule_an_undo(world: World, whole: bool) -> None:
+    await world.apply(shop("1"))
+    works: list[Work] = []
+    world.engine.on_start.append(works.append)
+    update = {"document": shop("1", command=["other"])}
+    call = asyncio.create_task(world.call("addPlatform", "two", update, atomic=whole))
+    await until(lambda: any(one.watches for one in works), "the call only watches")
+    assert works[0].task is not None and works[0].task.cancel()
+    await asyncio.wait([call])
+    await world.calls.interrupt()
+    undo = asyncio.create_task(world.call("undoRollout", "undo", {"platform": "shop", "Network": {"name": "db"}}))
+    await until(stands(world, "db", 1, RUNNING), "the undo")
+    call = asyncio.create_task(world.call("addPlatform", "two", update, atomic=whole))
+    await decide_until(world, lambda: call.done() and undo.done())
+    assert undo.result()["state"] == "done" and revisions(world) == BACK
+    assert call.result()["error"]["code"] == "superseded"
+    assert not any(told["kind"] == "plan" for one in works[1:] if one.call.id == "two" for told in one.history)
