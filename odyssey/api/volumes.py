@@ -7,7 +7,7 @@ from odyssey.api.method import Answer, Asked, answers
 from odyssey.model.holdings import Holdings, parse_volumes
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.orchestrator.rivals import Rivals
-from odyssey.planning.volumes import is_awaited, is_old, known_volumes
+from odyssey.planning.volumes import is_awaited, is_old, known_volumes, may_return
 from odyssey.state.view import StateView
 
 MEASURE_TIMEOUT = 15.0
@@ -30,6 +30,7 @@ class Volumes:
         null where that is not known. Of a host that is not `connected` only volumes of stateful nodes are known.
         `unfinished` is what a move has copied so far, `old` one whose node has its data on another host, and `awaited`
         one to which its node will come back. A `rival` is an old one that may be the real one, after a restore.
+        `wayBack`: an update of its platform is unfinished or has failed, and going back may need it.
         """
         answers = await each(
             self._questions.agents(), lambda host: self._questions.try_ask(host, "volumes", {}, MEASURE_TIMEOUT)
@@ -46,7 +47,7 @@ class Volumes:
                     "volume": name, "host": host, "node": volume.node, "platform": platform or None,
                     "network": network or None, "path": volume.path, "connected": host in told,
                     "unfinished": volume.unfinished, "old": is_old(snapshot, host, volume),
-                    "awaited": is_awaited(snapshot, host, volume),
+                    "awaited": is_awaited(snapshot, host, volume), "wayBack": may_return(snapshot, host, volume),
                     "rival": self._rivals.other_host(host, name) is not None,
                     **{key: seen.get(key) for key in ("size", "user", "used")},
                 })  # fmt: skip

@@ -10,6 +10,7 @@ from odyssey.model.faults import lack, network_path
 from odyssey.model.holdings import Volume
 from odyssey.model.naming import node_ordinal, task_node, volume_name
 from odyssey.model.platform import Network, Share
+from odyssey.model.revisions import DONE
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.model.waits import Cause, Wait
@@ -62,6 +63,15 @@ def is_awaited(snapshot: Snapshot, host: str, volume: Volume) -> bool:
     state = snapshot.networks.get(volume.network or "")
     awaited = volume.node in state.returning if state is not None else bool(sharing(snapshot, volume))
     return awaited and not is_old(snapshot, host, volume)
+
+
+def may_return(snapshot: Snapshot, host: str, volume: Volume) -> bool:
+    """Whether the way back from an update may need the volume: an atomic apply also takes back what is done."""
+    key = volume.network or ""
+    if volume.unfinished or volume.node not in snapshot.homes().get(key, {}) or is_old(snapshot, host, volume):
+        return False
+    platform = snapshot.platforms.get(key.partition("/")[0])
+    return platform is not None and any(snapshot.rollout(one.key).state != DONE for one in platform.networks.values())
 
 
 def sharing(snapshot: Snapshot, volume: Volume, *, held: bool = True) -> list[str]:

@@ -119,6 +119,9 @@ def _unused(app: App, known: Sequence[Mapping[str, Any]]) -> list[str]:
     for item in (item for item in there if not any(map(item.get, _NEEDED))):
         if item.get("old") and not item.get("unfinished") and (item["platform"], item["volume"]) not in real:
             app.out.note(f"{_full(item)} stays unless you name it: no host that answers has a newer copy")
+        elif item.get("wayBack"):
+            why = f"an update of {item['platform']} is unfinished or has failed, and going back may need it"
+            app.out.note(f"{_full(item)} stays unless you name it: {why}")
         else:
             found.append(_full(item))
     return found

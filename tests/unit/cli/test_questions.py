@@ -239,3 +239,10 @@ def test_a_daemon_that_hangs_is_told_from_one_that_is_not_there(ctl: Ctl, monkey
 def test_wrong_usage_exits_with_2(ctl: Ctl) -> None:
     for arguments in (["nope"], ["node", "show"], ["network", "scale", "app", "many"], ["-o", "xml", "status"]):
         assert ctl(*arguments).exit_code == 2
+
+
+def test_what_the_way_back_of_an_update_may_need_is_no_unused_volume(ctl: Ctl, daemon: FakeDaemon) -> None:
+    volume = {"volume": "v", "host": "h1", "platform": "shop", "connected": True, "wayBack": True}
+    daemon.answers["volume.list"] = {"volumes": [volume]}
+    assert "h1/v stays unless you name it" in ctl("volume", "rm", "--unused", "--yes").stderr
+    assert [method for method, _ in daemon.calls] == ["volume.list"]

@@ -11,10 +11,11 @@ import pytest
 
 from odyssey.model.holdings import Volume
 from odyssey.model.naming import volume_name
+from odyssey.model.revisions import DONE, FAILED, RUNNING, Rollout
 from odyssey.model.snapshot import Snapshot
 from odyssey.planning.goals import ScaleGoal, plan
 from odyssey.planning.steps import Plan, PlanOptions, PlanRefused, TransactionStep
-from odyssey.planning.volumes import known_volumes
+from odyssey.planning.volumes import known_volumes, may_return
 from odyssey.services import Wish
 from tests.unit.planning.wishes import apply_platform, remove_platform, remove_volumes, set_inventory
 from tests.unit.planning.worlds import Json, World, inventory, network, platform, refusal
@@ -334,3 +335,13 @@ def test_a_former_volume_can_be_removed_while_its_node_runs() -> None:
     assert all("runs there" in str(refusal(world, one)) for one in (own, declared))
     assert world.wish(former).steps
     assert world.state.homes()[node.key] == {node.name: node.host}
+
+
+@pytest.mark.parametrize(("other", "needed"), [(RUNNING, True), (FAILED, True), (DONE, False)])
+def test_a_former_volume_may_be_needed_until_all_updates_of_its_platform_are_done(other: str, needed: bool) -> None:
+    world = World()
+    world.wish(apply_platform(platform({"db": network(3, count=1, volumes={"/own": {}}), "app": network(4, count=1)})))
+    state, host = replace(world.state, rollouts={"shop/app": Rollout(state=other)}), world.state.nodes["shop-db-1"].host
+    former = Volume("shop-db-1", "shop/db", "/former")
+    assert may_return(state, host, former) is needed
+    assert not may_return(state, "elsewhere", former) and not may_return(state, host, Volume("shop-app-1", "shop/app"))
