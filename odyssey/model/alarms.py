@@ -327,10 +327,11 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     wanted = sight.documents[network_document(key)]["count"]
     scale: Json = _defined(sight, key).get("scale", {})
     phases = [node["phase"] for node in sight.nodes_of(key)]
-    # It is no outage while a network wakes, or while an update replaces its only node.
+    # It is no outage while a network wakes, and one that was asked for while an update replaces its only node.
     settled = sight.documents.get(f"rollout/{key}", {}).get("state", DONE) in (DONE, FAILED, PAUSED)
+    planned = changing and not wait.retry and not settled
     if changing and not wait.retry:
-        if wait.cause in IN_WORK or ADMITTED in phases or not (scale.get("min", 1) and settled):
+        if wait.cause in IN_WORK or ADMITTED in phases or not scale.get("min", 1):
             return
         if wait.text:  # a start that holds its network, as with volumes, keeps the reason from before
             wait = STARTING
@@ -339,8 +340,9 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
         remedy = f"if it needs longer, as a database that recovers does, apply a higher health.deadline; else {remedy}"
     if (found := phases.count(ADMITTED)) < wanted:
         lost = Severity.MAJOR if found else Severity.CRITICAL
-        severity = Severity.MINOR if wait.cause is Cause.FIRST_CALL else lost
-        text = f"{key} has {found} of {plural(wanted, 'node')}{because(wait.text)}"
+        severity = Severity.MINOR if planned or wait.cause is Cause.FIRST_CALL else lost
+        when = " during its update" if planned else ""
+        text = f"{key} has {found} of {plural(wanted, 'node')}{when}{because(wait.text)}"
         yield Alarm(severity, f"network/{key}", text, remedy)
     elif (ready := phases.count(STANDBY)) < scale.get("standby", 0) and wanted:
         text = f"{key} has {ready} of {plural(scale['standby'], 'standby node')}{because(wait.text)}"

@@ -466,7 +466,8 @@ def test_a_network_that_has_lost_all_nodes_is_an_alarm_also_while_the_next_one_s
     waits, held = {"shop/db": why}, frozenset({"node/shop-db-1"})
     assert one(sight(documents=none, waits=waits, held=held)).severity is Severity.CRITICAL
     updated = {**none, "rollout/shop/db": {"state": "running", "reason": ""}}
-    assert alarms_of(sight(documents=updated, waits=waits, held=held)) == ()
+    gap = one(sight(documents=updated, waits=waits, held=held))
+    assert gap.severity is Severity.MINOR and "0 of 1 node during its update" in gap.text
 
 
 @pytest.mark.parametrize(("days", "words"), [(21, "21 days ahead of"), (-2, "2 days behind")])
