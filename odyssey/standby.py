@@ -230,7 +230,9 @@ class Standby(RpcHandler):
 
     def _refusal(self) -> RpcError:
         text = f"{self._process.holder.name} is a standby; {self._who_leads()}"
-        if (leader := self._standing().leader) is not None and leader.address:
+        if self._unreached:
+            text += ". It cannot be reached from here; odysseyctl status tells more"
+        elif (leader := self._standing().leader) is not None and leader.address:
             text += f". Run the command there, or here with --server {leader.address} --pki DIR"
         return RpcError("not_leading", text)
 
@@ -239,4 +241,5 @@ class Standby(RpcHandler):
         away = f" (as far as is known; the store is away: {standing.outage.reason})" if standing.outage else ""
         if (leader := standing.leader) is None:
             return f"nobody leads at the moment{away}"
-        return f"{leader.name} leads{leader.address and f' at {leader.address}'}{away}"
+        leads = "led last" if self._unreached else "leads"
+        return f"{leader.name} {leads}{leader.address and f' at {leader.address}'}{away}"

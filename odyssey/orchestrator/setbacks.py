@@ -78,4 +78,6 @@ def lack_of(faults: Sequence[Fault]) -> tuple[str, Cause]:
     told = "; ".join(f"{one.found}: {one.expected.partition('; ')[2] or one.expected}" for one in faults)
     if Cause.QUOTA in others:
         return f"the quota has no room for {told}", Cause.QUOTA
+    if others[0] in (Cause.VOLUME_GONE, Cause.HOME_REMOVED, Cause.HOME_AWAY):
+        return f"a node needs {told}", others[0]
     return f"no host can take {told}", others[0]

@@ -103,6 +103,10 @@ def show_call(app: App, call_id: str) -> None:
     answer = app.ask("call.show", {"id": call_id})
     app.out.answer(answer, exit_code(answer))
     error: Mapping[str, Any] = answer.get("error") or {}
+    awaited = error.get("transaction") if answer.get("state") == "pending" else None
+    if any(one["id"] == awaited and one.get("finished") for one in answer["transactions"]):
+        rest = f"steps after it may be left: repeat the command with --id {call_id}"
+        error = {"message": f"it stopped waiting for {awaited}, which has finished since; {rest}"}
     app.out.fields(
         {
             "Call": answer.get("id"),

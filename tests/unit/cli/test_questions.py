@@ -246,3 +246,11 @@ def test_what_the_way_back_of_an_update_may_need_is_no_unused_volume(ctl: Ctl, d
     daemon.answers["volume.list"] = {"volumes": [volume]}
     assert "h1/v stays unless you name it" in ctl("volume", "rm", "--unused", "--yes").stderr
     assert [method for method, _ in daemon.calls] == ["volume.list"]
+
+
+@pytest.mark.parametrize("finished", [False, True])
+def test_call_show_tells_that_what_a_call_waited_for_has_finished(ctl: Ctl, daemon: FakeDaemon, finished: bool) -> None:
+    error = {"code": "pending", "message": "h2 did not confirm yet", "transaction": "c.1"}
+    transactions = [{"id": "c.1", "state": "committed", "finished": finished}]
+    daemon.answers["call.show"] = {"id": "c", "state": "pending", "transactions": transactions, "error": error}
+    assert ("finished since" if finished else "did not confirm") in ctl("call", "show", "c").stdout
