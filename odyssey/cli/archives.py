@@ -48,11 +48,14 @@ def unpack(archive: tarfile.TarFile, source: str, target: str) -> Iterator[str]:
 
     Nothing is written through a link that the archive brings. Raises Failure and OSError.
     """
-    root = None
+    root, named = None, Path(os.path.realpath(target))
     for member in archive:
         if root is None:
             root = _root(source, target, directory=member.isdir())
         path = _within(root, member.name)
+        if member.issym() and path == named:  # the same command would follow it next time, as one of the user's
+            text = f"{source} is a link to {member.linkname}, and a later copy to {target} would write there"
+            raise _refused(f"{text}; copy what it leads to, or copy the link into a directory")
         try:
             written = _write(archive, member, path, root)
         except OSError as error:  # most often a full disk
@@ -90,8 +93,9 @@ def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, root: 
     if there and member.isdir() != (path.is_dir() and not path.is_symlink()):
         raise _refused(f"{path} is {'no' if member.isdir() else 'a'} directory, and {member.name} of the node differs")
     if member.isdir():
-        path.mkdir(exist_ok=True)
-        path.chmod(member.mode & 0o777 | 0o700)
+        if not there:  # a node must not open a home to everybody, or close /tmp
+            path.mkdir(exist_ok=True)
+            path.chmod(member.mode & 0o777 | 0o700)
         return True
     if not (member.isreg() or member.issym() or member.islnk()):
         return False

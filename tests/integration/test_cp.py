@@ -122,6 +122,10 @@ TARGETS = (
     "new", "new/", "new/deep", "folder", "folder/", "folder/.", "oldfile", "oldfile/", "tofolder", "tofolder/",
     "tooldfile", "tonothing", "full", ".",
 )  # fmt: skip
+LAYS_A_LINK = frozenset(
+    itertools.product(("tofile", "todir", "tonothing", "dir/link"), ("new", "oldfile", "tooldfile", "tonothing"))
+)
+"""Docker makes the target a link of the node's choice. We refuse, and change nothing."""
 
 
 STRIDE = 23
@@ -133,7 +137,8 @@ async def test_copies_what_docker_cp_copies(site: Site) -> None:
     for out, source, target in combinations:
         words = (f"{NODE}:/w/{source}", target) if out else (source, f"{NODE}:/w/{target}")
         site.reset()
-        theirs, _, _ = await site.docker("cp", *words)
+        refused = out and (source, target) in LAYS_A_LINK
+        theirs = 1 if refused else (await site.docker("cp", *words))[0]
         wanted = site.trees()
         site.reset()
         ours, _, told = await site.odysseyctl("cp", *words)

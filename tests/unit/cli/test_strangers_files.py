@@ -94,3 +94,36 @@ def test_the_token_of_a_clone_does_not_come_with_its_folder(tmp_path: Path, git:
     assert outside(tmp_path / git / "config", [tmp_path])
     assert not outside(tmp_path / git / "config", [tmp_path / git])
     assert not outside(tmp_path / ".gitignore", [tmp_path])
+
+
+def copy(source: str, target: Path, *kinds: bytes) -> None:
+    """Unpack what says, once for each kind, that `source` is of that kind and open to all."""
+    data = b""
+    for kind in kinds:
+        member = tarfile.TarInfo("log")
+        member.type, member.mode, member.linkname = kind, 0o777, ".bashrc"
+        data += member.tobuf()
+    with tarfile.open(fileobj=io.BytesIO(data)) as archive:
+        list(unpack(archive, source, str(target)))
+
+
+@pytest.mark.parametrize("before", [(), (tarfile.REGTYPE,)])
+def test_a_copy_lays_no_link_for_the_next_one_to_follow(tmp_path: Path, before: tuple[bytes, ...]) -> None:
+    with pytest.raises(Failure, match=r"/log is a link to \.bashrc"):
+        copy("/log", tmp_path / "saved", *before, tarfile.SYMTYPE)
+    copy("/log", tmp_path / "saved", tarfile.REGTYPE)
+    assert os.listdir(tmp_path) == ["saved"]
+
+
+def test_a_link_comes_into_a_folder_and_the_next_copy_replaces_it(tmp_path: Path) -> None:
+    copy("/log", tmp_path, tarfile.SYMTYPE)
+    assert (tmp_path / "log").is_symlink()
+    copy("/log", tmp_path, tarfile.REGTYPE)
+    assert os.listdir(tmp_path) == ["log"]
+
+
+@pytest.mark.parametrize("mode", [0o700, 0o1777])
+def test_a_folder_that_is_there_keeps_its_mode(tmp_path: Path, mode: int) -> None:
+    tmp_path.chmod(mode)
+    copy("/log/.", tmp_path, tarfile.DIRTYPE)
+    assert tmp_path.stat().st_mode & 0o7777 == mode
