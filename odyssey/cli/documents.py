@@ -95,6 +95,8 @@ def _guarded() -> Iterator[str]:
     """Where the machine, the cluster and the person keep keys."""
     yield from _GUARDED
     yield from filter(None, map(os.environ.get, ("ODYSSEYCTL_PKI", "ODYSSEYCTL_CA")))
+    if (context := click.get_current_context(silent=True)) and (pki := context.find_root().params.get("pki")):
+        yield pki
     for user in {"", os.environ.get("SUDO_USER", "")}:
         yield from glob.glob(os.path.join(glob.escape(os.path.expanduser(f"~{user}")), ".*"))
 

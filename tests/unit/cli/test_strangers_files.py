@@ -13,6 +13,7 @@ import pytest
 from odyssey.cli.archives import unpack
 from odyssey.cli.documents import outside, with_files
 from odyssey.cli.exits import Failure
+from odyssey.cli.program import program
 
 DEPTH, LONG = 18, "d" * 240
 """So many folders of this name are longer than PATH_MAX."""
@@ -72,6 +73,12 @@ def test_keys_of_a_person_do_not_either(tmp_path: Path, monkeypatch: pytest.Monk
     (tmp_path / ".kube").symlink_to("dotfiles")
     assert outside(tmp_path / file, [tmp_path])
     assert not outside(tmp_path / "site.conf", [tmp_path])
+
+
+def test_nor_does_the_key_that_the_command_line_names(tmp_path: Path) -> None:
+    with program.make_context("odysseyctl", ["--pki", str(tmp_path / "dc1"), "platform"]):
+        assert outside(tmp_path / "dc1/key.pem", [tmp_path])
+        assert not outside(tmp_path / "site.conf", [tmp_path])
 
 
 def test_a_named_pipe_is_not_waited_for(tmp_path: Path) -> None:
