@@ -16,7 +16,8 @@ SIZE = 4096
 _NOWHERE = "255.255.255.255"  # the kernel refuses a connection at once; one to 0.0.0.0 would reach the node itself
 _FAMILIES = ("address", "address6")
 _LEFT_OUT = "# {} more names do not fit here: /run/odyssey/neighbours.json has all\n"
-_NOBODY = "# Nothing is resolved here: the nodes this one may use stand in /etc/hosts\n"
+# C libraries ask 127.0.0.1 anyway where no server is named; programs that read the file themselves end without one.
+_NOBODY = "# Nothing is resolved here: the nodes this one may use stand in /etc/hosts\nnameserver 127.0.0.1\n"
 _RESOLVER = "nameserver {}\noptions timeout:1 attempts:2\n"
 
 Json = Mapping[str, Any]

@@ -65,8 +65,13 @@ def test_a_large_network_takes_no_other_one_its_name() -> None:
     assert {"172.16.30.2 db db.shop shop-db-1", "172.16.50.1 queue queue.shop"} <= set(found)
 
 
-def test_only_who_reaches_the_outside_has_a_resolver() -> None:
-    assert b"nameserver" not in resolver(NOBODY) and len(resolver(NOBODY)) == SIZE
+def test_a_script_that_copies_the_resolver_finds_one_in_a_node_that_reaches_nothing() -> None:
+    """nginx-proxy-manager 3633; docker-gitlab 430 took the word out of a comment too."""
+    assert [line for line in resolver(NOBODY).splitlines() if b"nameserver" in line] == [b"nameserver 127.0.0.1"]
+    assert len(resolver(NOBODY)) == SIZE
+
+
+def test_who_reaches_the_outside_has_its_resolver() -> None:
     asked = resolver({**NOBODY, "resolver": "203.0.113.53"})
     assert asked.startswith(b"nameserver 203.0.113.53\noptions timeout:1 attempts:2\n") and len(asked) == SIZE
 
