@@ -14,6 +14,12 @@ UNASKED = "the stop signal ended what had started its program, and was not passe
 _UNLIKE_DOCKER = {
     "can only run as pid 1": 'with "init": false its program is process 1',
     "/etc/hosts.?: Read-only|Read-only file system: .?/etc/hosts": "no node can write to /etc/hosts",
+    "(exec|chroot|mknod)\\b.{0,200}[Oo]peration not permitted": (
+        'a node has fewer "capabilities" than Docker gives; a program does not start without those that getcap shows'
+    ),
+    "(chown|chmod): .{0,200}Read-only file system|sed: .{0,200}[Rr]esource busy": (
+        'if that is one of "files" or "secrets", which cannot be changed: put it elsewhere, and copy it at the start'
+    ),
 }
 _AS_IN_DOCKER = {
     "/dev/std(out|err).{0,16}[Pp]ermission denied|[Pp]ermission denied.{0,40}/dev/std(out|err)": (

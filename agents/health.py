@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -20,6 +21,9 @@ REST_SECONDS = 0.2  # for which the rest of an HTTP answer is awaited, which has
 REST_READS = 128  # of that rest, each of ANSWER_LIMIT at the most
 INTERIM = (100, *range(102, 200))  # statuses after which the answer itself comes (RFC 9110, 15.2)
 SHOWN_LIMIT = 200  # characters of an answer that a message shows
+# What servers of TLS do with a plain request: reset, hang up, send an alert (RFC 8446, 5.1), or say so.
+_LIKE_TLS = re.compile(r"reset by peer$|answered (nothing$|\x15\x03|HTTP/1\.. 400 .*(HTTPS|TLS|SSL))")
+_NO_TLS = '; if that port speaks TLS: a check by "http" does not, so take "tcp" or a "command"'
 
 RunCommand = Callable[[tuple[str, ...], float], Awaitable[tuple[int | None, str]]]  # exit code (None: timeout), output
 
@@ -173,6 +177,7 @@ async def until_healthy(
             limit = f"within {health.deadline:g} s"
             if task:
                 raise Unhealthy(f"it did not end {limit} (docs/platform.md, Tasks, has the usual causes)")
-            raise Unhealthy(f"it did not become healthy {limit}; the last check: {last.answer}")
+            advice = _NO_TLS if health.kind == "http" and _LIKE_TLS.search(last.answer) else ""
+            raise Unhealthy(f"it did not become healthy {limit}; the last check: {last.answer}{advice}")
         await asyncio.sleep(pause)
     raise AssertionError("pauses never end")

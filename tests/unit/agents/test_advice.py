@@ -16,6 +16,10 @@ from agents.exits import advice_for
         ("PermissionError: [Errno 13] Permission denied: '/dev/stdout'", '"user"'),
         ("OSError: [Errno 24] Too many open files", '"nofile"'),
         ("/tmp/libz.so.1: failed to map segment from shared object", "tmpfs"),  # moby 35890
+        ("[FATAL tini (7)] exec /gatus failed: Operation not permitted", '"capabilities"'),  # gatus 1126
+        ("exec /gatus: operation not permitted", '"capabilities"'),
+        ("chown: changing ownership of '/conf/a': Read-only file system", '"files"'),  # harbor 4496
+        ("sed: cannot rename /conf/sedX1: Device or resource busy", '"files"'),
     ],
 )
 def test_a_limit_of_containers_is_named(log: str, word: str) -> None:
@@ -24,3 +28,4 @@ def test_a_limit_of_containers_is_named(log: str, word: str) -> None:
 
 def test_another_refusal_gets_no_advice() -> None:
     assert advice_for("logging to /dev/stdout\n/data: Permission denied") == ""
+    assert advice_for("chown: /data: Operation not permitted") == ""

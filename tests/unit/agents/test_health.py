@@ -7,6 +7,7 @@ import os
 import socket
 import subprocess
 from collections.abc import AsyncIterator, Iterator
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -182,6 +183,22 @@ async def test_waiting_ends_with_the_process_or_the_deadline() -> None:
         await until_healthy(Health("tcp", 1, deadline=60), check, ended)
     with pytest.raises(Unhealthy, match=r"within 0.05 s; the last check: refused"):
         await until_healthy(Health("tcp", 1, deadline=0.05), check, alive)
+
+
+@pytest.mark.parametrize(
+    ("answer", "told"),
+    [
+        ("Connection reset by peer", True), ("answered \x15\x03\x01", True), ("Connection refused", False),
+        ("answered HTTP/1.0 400 Bad Request: Client sent an HTTP request to an HTTPS server.", True),
+        ("answered HTTP/1.1 503 Unavailable: no SSL connection to the database", False),
+    ],
+)  # fmt: skip
+async def test_a_port_that_may_speak_tls_is_told(answer: str, told: bool) -> None:
+    """helm/charts 14901."""
+    check, alive = AsyncMock(return_value=Probe(False, answer)), AsyncMock(return_value=None)
+    with pytest.raises(Unhealthy) as raised:
+        await until_healthy(Health("http", 1, deadline=0), check, alive)
+    assert ("speaks TLS" in str(raised.value)) is told
 
 
 async def test_work_in_a_namespace_is_waited_for_when_cancelled(here: Namespace) -> None:
