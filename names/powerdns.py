@@ -17,6 +17,7 @@ from names.zones import SETUP, Changes, Key, Problem, RecordSet, Zone, check_zon
 T = TypeVar("T")
 ANSWER_BYTES = 64 << 20
 """Of one answer: a zone of 300,000 record sets."""
+_OLD_SCHEMA = "its database lacks a column: after an upgrade of PowerDNS, upgrade the schema too (docs/names.md)"
 _ZONES = "/api/v1/servers/localhost/zones"
 _COMMENT = "kept by Odyssey; changes by hand are undone"
 
@@ -112,7 +113,8 @@ class PowerDns:
     def _request(self, method: str, path: str, body: Any, parse: Callable[[Any], T]) -> T:
         who, unit = f"PowerDNS of the view {self.view}", f"pdns@odyssey-{self.view}"
         look = f"on the name server: odysseyctl doctor; journalctl -u {unit}; systemctl restart {unit}"
-        headers = {"X-API-Key": self._key(), "Content-Type": "application/json"}
+        # Without Accept it puts the name of the status in place of its reason, which it does not log either.
+        headers = {"X-API-Key": self._key(), "Content-Type": "application/json", "Accept": "application/json"}
         connection = http.client.HTTPConnection(*self._address, timeout=self._seconds)
         try:
             connection.request(method, _ZONES + path, body and json.dumps(body), headers)
@@ -136,7 +138,8 @@ class PowerDns:
             refusal = Unacceptable(f"{who} refuses: {_reason(content)}", look)
             refusal.reason = _reason(content)
             raise refusal
-        raise PowerDnsError(f"{who} fails: {answer.status} {_reason(content)}", f"is its disk full? Else, {look}")
+        remedy = _OLD_SCHEMA if b"no such column" in content else f"is its disk full? Else, {look}"
+        raise PowerDnsError(f"{who} fails: {answer.status} {_reason(content)}", remedy)
 
     def _key(self) -> str:
         """Read anew each time: `names setup` may come after the start of this daemon."""

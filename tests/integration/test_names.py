@@ -211,6 +211,14 @@ async def test_the_remedy_for_a_malformed_record_finds_it(servers: Servers, keep
     await until(lambda: f"odyssey-inside check-zone {ZONE} " in problems(keeping))
 
 
+async def test_a_schema_that_was_not_upgraded_is_named(servers: Servers, keeping: Keeping) -> None:
+    """pdns 11892."""
+    with closing(sqlite3.connect(next(servers.places.root.rglob("inside.sqlite3")), PATIENCE)) as database:
+        database.execute("ALTER TABLE domains RENAME COLUMN options TO other")
+        await until(lambda: "upgrade the schema" in problems(keeping))
+        database.execute("ALTER TABLE domains RENAME COLUMN other TO options")
+
+
 async def test_a_comment_in_another_encoding_does_not_hide_the_zone(servers: Servers, keeping: Keeping) -> None:
     await keeping.give(sets(a="10.0.0.1"))
     with closing(sqlite3.connect(next(servers.places.root.rglob("inside.sqlite3")), PATIENCE)) as database, database:
