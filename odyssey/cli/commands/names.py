@@ -166,6 +166,10 @@ def _show_site(out: Output, site: Site, trust: Trust, certificate: str, anchors:
             f"systemd-resolved:  DNS={address}#{trust.host}",
             f"by its pin:        kdig @{address} +tls-pin={trust.pin} {site.zone} SOA",
         ],
+        "Below server: of unbound, which else denies private reverse zones itself, and may drop private addresses": [
+            f'private-domain: "{site.zone}."',
+            *(f'local-zone: "{zone}." transparent' for zone in site.zones("inside")),
+        ],
     }  # fmt: skip
     for heading, lines in sections.items():
         out.heading(heading)

@@ -13,6 +13,7 @@ import pytest
 from names.client import SOURCE
 from names.config import Config
 from names.front import Front
+from odyssey.cli.commands.names import _show_site
 from odyssey.machine import nameserver_setup
 from odyssey.machine.nameserver_files import API_PORTS, CHECK_PORT, CONNECTIONS, Places, dnsdist_conf, pdns_conf
 from odyssey.machine.nameserver_setup import own_resolvers, site_of
@@ -107,3 +108,11 @@ def test_views_without_a_common_key_are_an_alarm(outside: list[str], alarms: int
 def test_one_lost_check_does_not_give_up_the_only_server_of_a_view() -> None:
     views = [line for line in dnsdist_conf(site_of(TOLD), Places()).splitlines() if "checkType='SOA'" in line]
     assert ["maxCheckFailures=3" in line for line in views] == [True, True]
+
+
+def test_the_lines_for_unbound_lift_its_blocks_of_private_addresses() -> None:
+    """unbound 1416: `nodefault` does nothing for a zone below one that is built in."""
+    out = Mock()
+    _show_site(out, site_of(TOLD | {"reverse": "232.10.in-addr.arpa"}), Mock(records=()), "cert.pem", "anchors.conf")
+    lines = {line.strip() for call in out.lines.call_args_list for line, _ in call.args[0]}
+    assert {'private-domain: "dc1.example.net."', 'local-zone: "232.10.in-addr.arpa." transparent'} <= lines
