@@ -71,13 +71,15 @@ class Cgroup:
         """Seconds for which some process waited for `cpu` or `memory`."""
         return _number(self._read(UNIFIED, f"{resource}.pressure"), b"total=") / 1e6
 
-    def memory(self) -> int:
-        """Bytes in use without inactive page cache, as `docker stats` counts."""
+    def memory(self, *, cache: bool = True) -> int:
+        """Bytes in use, with tmpfs and shared memory; `cache` adds the active page cache, as `docker stats` does."""
         if "memory" in self._folders:
-            tree, file, cache = "memory", "memory.usage_in_bytes", b"total_inactive_file "
+            tree, file, prefix = "memory", "memory.usage_in_bytes", b"\ntotal_"
         else:
-            tree, file, cache = UNIFIED, "memory.current", b"inactive_file "
-        return max(0, int(self._read(tree, file)) - _number(self._read(tree, "memory.stat"), cache))
+            tree, file, prefix = UNIFIED, "memory.current", b"\n"
+        used, stat = int(self._read(tree, file)), self._read(tree, "memory.stat")
+        active = 0 if cache else _number(stat, prefix + b"active_file ")
+        return max(0, used - active - _number(stat, prefix + b"inactive_file "))
 
     def refused_forks(self) -> int:
         """Processes and threads that it could not start for its limit."""

@@ -47,7 +47,9 @@ _KERNEL: Mapping[str, Callable[[Meter, Rates, float], float | None]] = {
     "cpuPercent": lambda m, rates, now: _percent(rates.rate("cpu", now, m.cgroup.cpu()), m.spec.cpus or 1),
     "cpuThrottledPercent": _throttled,
     "cpuPressurePercent": lambda m, rates, now: _percent(rates.rate("waited", now, m.cgroup.pressure("cpu")), 1, 100),
-    "memoryPercent": lambda m, *_: _percent(m.cgroup.memory(), mib * 2**20) if (mib := m.spec.memory_mib) else None,
+    "memoryPercent": lambda m, *_: (
+        _percent(m.cgroup.memory(cache=False), mib * 2**20) if (mib := m.spec.memory_mib) else None
+    ),
     "memoryPressurePercent": lambda m, rates, now: _percent(
         rates.rate("stalled", now, m.cgroup.pressure("memory")), 1, 100
     ),

@@ -107,7 +107,10 @@ async def test_a_newer_load_ends_one_whose_reader_is_stuck() -> None:
 PRESSURE = "some avg10=0.00 avg60=0.00 avg300=0.00 total=250000\nfull avg10=0.00 avg60=0.00 avg300=0.00 total=9\n"
 V1 = {
     "cpu,cpuacct": {"cpuacct.usage": "1500000000\n", "cpu.stat": "nr_periods 8\nnr_throttled 2\nthrottled_time 5000\n"},
-    "memory": {"memory.usage_in_bytes": "900\n", "memory.stat": "inactive_file 1\ntotal_inactive_file 200\n"},
+    "memory": {
+        "memory.usage_in_bytes": "900\n",
+        "memory.stat": "inactive_file 1\nactive_file 2\ntotal_inactive_file 200\ntotal_active_file 3\n",
+    },
 }
 V2 = {
     "cpu.stat": "usage_usec 1500000\nuser_usec 1\nnr_periods 8\nnr_throttled 2\nthrottled_usec 5\n",
@@ -129,6 +132,7 @@ def test_every_kind_of_cgroup_tells_the_same(tmp_path: Path, group: str, trees: 
             (tmp_path / tree / group / name).write_text(text)
     cgroup = Cgroup(folders(membership, mounts, "c0ffee"))
     assert (cgroup.cpu(), cgroup.periods(), cgroup.throttled(), cgroup.memory()) == (1.5, (2, 8), 5e-6, 700)
+    assert cgroup.memory(cache=False) == 697
     with nullcontext() if "" in trees else pytest.raises(LookupError):
         assert cgroup.pressure("cpu") == 0.25
     cgroup.close()
