@@ -94,12 +94,23 @@ def _hosts(sight: Sight) -> Iterator[Alarm]:
             text = f"{host} is cut off: none of its cables is up{_carries(sight, host)}"
             remedy = f"look at its network cards and cables: odysseyctl host show {host}"
             yield _of_host(sight, host, text, remedy, lost=True)
+        elif remedy := _for_descriptors(sight, host):
+            text = f"the agent of {host} cannot look at its nodes: too many open files"
+            yield Alarm(Severity.MAJOR, f"host/{host}", text, remedy)
         elif isinstance(told, Silence):
             hung, unit = "Docker engine", "docker"
             if isinstance(sight.vitals.get(host), Silence):
                 hung, unit = "agent", "odyssey-agent"
             text = f"the {hung} of {host} does not answer: {shortened(told.reason)}"
             yield Alarm(Severity.MAJOR, f"host/{host}", text, f"on {host}: systemctl restart {unit}")
+
+
+def _for_descriptors(sight: Sight, host: str) -> str:
+    """The remedy if file descriptors have run out, else nothing. The words do not tell whose."""
+    told = sight.agents.get(host)
+    if not isinstance(told, Silence) or "too many open files" not in told.reason.lower():
+        return ""
+    return f"on {host}: systemctl restart odyssey-agent, or raise its LimitNOFILE; if this stays, the same for docker"
 
 
 def _away(sight: Sight, host: str, *, cut: bool) -> Alarm:
@@ -276,7 +287,8 @@ def _healed(sight: Sight, node: Json, *, runs: bool) -> str:
     name, host = node["node"], node["host"]
     look = f"odysseyctl explain {name}, odysseyctl logs {name}"
     if host in sight.health:
-        return f"its Docker engine does not answer; on {host}: systemctl restart docker"
+        hung = f"its Docker engine does not answer; on {host}: systemctl restart docker"
+        return _for_descriptors(sight, host) or hung
     if is_unkept(sight, node):
         return f"its agent does not know it: odysseyctl rollout restart {_key(node)}"
     if gone := [key for key in sight.needs.get(_key(node), ()) if not (_is_wanted(sight, key) or sight.wakes(key))]:
