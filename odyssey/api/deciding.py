@@ -102,15 +102,18 @@ def _revisions(state: Snapshot, key: str) -> list[Mapping[str, Any]]:
     nodes = Counter(node.revision for node in state.nodes_of(key))
     found: list[Mapping[str, Any]] = []
     before: Mapping[str, Any] = {}
+    carried = False
     for number in state.numbers(key):
         revision = state.revisions[f"{key}/{number}"]
         now = {**revision.template, "imageId": revision.image_id, "restart": revision.restart}
         now |= {f"secret {name}": version for name, version in revision.secrets.items()}
         changed = sorted(name for name in now.keys() | before.keys() if now.get(name) != before.get(name))
+        # Only its coming: later revisions lack the mark, though the address stays.
+        changed += ["service"] if revision.carries and not carried else []
         found.append({
             "revision": number, "nodes": nodes[number], "outcome": revision.outcome, "reason": revision.reason,
             "at": revision.at or None, "by": revision.by or None, "image": revision.template["image"],
             "changed": changed if before else [],
         })  # fmt: skip
-        before = now
+        before, carried = now, revision.carries
     return found

@@ -8,6 +8,7 @@ from ipaddress import IPv4Network
 
 import pytest
 
+from odyssey.api.deciding import _revisions
 from odyssey.model.holdings import Holdings
 from odyssey.model.state import STANDBY
 from odyssey.planning.documents import node_spec
@@ -45,6 +46,16 @@ def test_it_serves_once_all_nodes_have_it(name: str) -> None:
     assert set(service["slots"]) == {node.name for node in world.state.admitted(key)}
     world.wish(apply_platform(served(name)))
     assert world.state.rollout(key).newest == 2 and not world.state.wanted
+
+
+def test_the_history_tells_when_it_came() -> None:
+    cluster = Cluster(world := running())
+    later = served("app")
+    later["networks"]["app"]["environment"] = {"A": "b"}
+    for document in (served("app"), later):
+        world.wish(apply_platform(document))
+        cluster.settle()
+    assert [one["changed"] for one in _revisions(world.state, "shop/app")] == [[], ["service"], ["environment"]]
 
 
 def test_it_does_not_come_after_an_undo() -> None:
