@@ -13,7 +13,7 @@ from names.client import Client, NoAnswer, is_served_at
 from names.front import Front
 from names.keeper import Keeper, Publish
 from names.powerdns import PowerDns, PowerDnsError
-from names.zones import ZONES, Json, is_frame
+from names.zones import ZONES, Json, is_frame, zone_of
 from rdmp.participant import Effect, Participant, Refused, Transaction, fold
 from rdmp.rpc import RpcError, check_call
 
@@ -136,10 +136,15 @@ class NamesParticipant(Participant):
         sets: dict[str, Any] = {}
         await keeper.follow({ZONES}, self._stage_seconds)  # else it would tell of a server that is back by now
         try:
-            zones = {name: one for name, one in (await server.zones()).items() if one.account == server.account}
+            served = await server.zones()
+            zones = {name: one for name, one in served.items() if one.account == server.account}
             for name, zone in zones.items():
-                found = await server.read(zone)
-                sets |= {str(key): asdict(one) for key, one in found.items() if not is_frame(key, name)}
+                inner = [other for other in served if other.endswith(f".{name}")]
+                for key, one in (await server.read(zone)).items():
+                    if zone_of(key.name, inner):  # if the inner zone is ours too, its own set counts
+                        sets.setdefault(str(key), {**asdict(one), "hidden": True})
+                    elif not is_frame(key, name):
+                        sets[str(key)] = asdict(one)
         except PowerDnsError as error:
             return {"problems": [asdict(error.problem)]}
         return {"sets": sets, "problems": [asdict(one) for one in keeper.problems()]}

@@ -30,7 +30,7 @@ class Row:
     """One record set: `wanted` and `found` are its values, None where there is none or nobody knows.
 
     `state` is ok, missing, differs, stale (ours, and wanted no more), foreign (somebody else's; it stays), hidden (by
-    a foreign NS or DNAME record above it), changing (a transaction is at it) or unknown (its server could not be read).
+    a foreign zone, NS or DNAME above it), changing (a transaction is at it) or unknown (its server could not be read).
     """
 
     view: str
@@ -69,7 +69,8 @@ def rows_of(wanted: Mapping[str, Json], views: Mapping[str, Json], ttl: int, cha
         view, name, kind = key.split(" ")
         should, has = wanted.get(key, {}).get("values"), found.get(key)
         state = _state(should, has, ttl) if "sets" in views.get(view, {}) else "unknown"
-        if state == "ok" and any(at == view and _hides(cut, how, name) for at, cut, how in cuts):
+        above = (at == view and _hides(cut, how, name) for at, cut, how in cuts)
+        if state == "ok" and (found[key].get("hidden") or any(above)):
             state = "hidden"
         state = "changing" if state in WRONG and key in changing else state
         rows.append(Row(view, name, kind, state, should, has["values"] if has and has["values"] else None))
@@ -100,7 +101,7 @@ def of_view(view: str, rows: Sequence[Row]) -> Iterator[Finding]:
     counts = Counter(row.state for row in own)
     if wrong := [f"{row.name} {row.type} ({row.state})" for row in own if row.state in WRONG]:
         remedy = "odyssey-names sets that right within half a minute, unless something else is wrong"
-        remedy = "remove the foreign NS or DNAME record above it" if counts["hidden"] else remedy
+        remedy = "a foreign zone, NS or DNAME is above it: see odysseyctl status" if counts["hidden"] else remedy
         yield Finding("fault", "records", f"the view {view} is not as decided: {named(wrong)}", remedy)
     elif not counts["unknown"]:
         yield Finding("ok", "records", f"the view {view} has {plural(counts['ok'], 'record set')} as decided")

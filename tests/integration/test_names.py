@@ -441,6 +441,10 @@ async def test_check_tells_each_client_its_own_and_finds_what_is_wrong(shop: Orc
     assert "(hidden)" in str(await faults())
     assert "is not answered as decided" in str(await faults(name="app.shop"))
     servers.pdnsutil("delete-rrset", ZONE, "shop", "NS")
+    servers.pdnsutil("create-zone", f"db.shop.{ZONE}")
+    states = {(one["name"], one["state"]) for one in (await shop.ask("names.list"))["sets"]}
+    assert {(f"db.shop.{ZONE}.", "hidden"), (f"app.shop.{ZONE}.", "ok")} <= states
+    servers.pdnsutil("delete-zone", f"db.shop.{ZONE}")
     servers.pdnsutil("delete-rrset", ZONE, "db.shop", "A")
     assert f"db.shop.{ZONE}. A (missing)" in str(await faults(name="db.shop"))
     servers.pdnsutil("add-zone-key", ZONE, "ksk", "active", "ecdsa256", view="outside")

@@ -47,7 +47,7 @@ def list_sets(app: App, text: str | None, view: str | None) -> None:
     """List the record sets that there should be, and those that PowerDNS has now; with TEXT, those that contain it.
 
     STATE is ok, missing, differs, stale (wanted no more), foreign (somebody else's, which stays), hidden (by a foreign
-    NS or DNAME above it), changing or unknown.
+    zone, NS or DNAME above it), changing or unknown.
     """
     answer = app.ask("names.list")
     rows = [
