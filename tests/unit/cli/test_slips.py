@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import patch
 
 import pytest
 
@@ -35,3 +36,17 @@ def test_a_rack_without_a_site_is_listed_as_it_is_typed(ctl: Ctl, daemon: FakeDa
     rack |= dict.fromkeys(("hosts", "connected", "switches", "unused"), ())
     daemon.answers["rack.list"] = {"racks": [{**rack, "name": "/r1"}, {**rack, "name": "north/r1"}]}
     assert [line.split()[0] for line in ctl("rack", "ls").stdout.splitlines()] == ["RACK", "r1", "north/r1"]
+
+
+@pytest.mark.parametrize(
+    ("line", "refused"),
+    [
+        ("run shop/app -u root -- id", True), ("run shop/app --entrypoint=sh -- x", True), ("exec a-1 -it sh", True),
+        ("run shop/app -e 1", False), ("run shop/app -- -i -- x", False), ("run shop/app -c x -- y", False),
+        ("exec -u root a-1 grep -i -- x", False),
+    ],
+)  # fmt: skip
+def test_an_option_that_comes_too_late_does_not_reach_the_program(ctl: Ctl, line: str, refused: bool) -> None:
+    with patch("odyssey.cli.pipes.converse", return_value={"code": 0}) as converse:
+        result = ctl(*line.split())
+    assert ("would be part of the command" in result.stderr, converse.called) == (refused, not refused)
