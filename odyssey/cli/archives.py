@@ -16,7 +16,7 @@ from odyssey.cli.exits import Exit, Failure
 
 def names_contents(path: str) -> bool:
     """Whether a path means what is in the directory, and not the directory."""
-    return path == "." or path.endswith("/.")
+    return os.path.basename(path.rstrip("/")) == "."
 
 
 def pack(source: str, target: str, found: str, archive: tarfile.TarFile) -> None:

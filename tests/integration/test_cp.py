@@ -134,6 +134,7 @@ STRIDE = 23
 
 async def test_copies_what_docker_cp_copies(site: Site) -> None:
     combinations = [*itertools.product((True, False), SOURCES, TARGETS)][::STRIDE]
+    combinations += [(True, "dir/./", "folder"), (False, "dir/./", "folder")]
     for out, source, target in combinations:
         words = (f"{NODE}:/w/{source}", target) if out else (source, f"{NODE}:/w/{target}")
         site.reset()

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import re
 import tarfile
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -57,7 +58,7 @@ async def _fetch(app: App, client: Client, node: str, path: str, target: str) ->
     from odyssey.cli.pipes import write
 
     # What is in a directory comes with it; the slash stays, as it leads through a link.
-    params = {"node": node, "path": path.removesuffix(".") if path.endswith("/.") else path, "to": "here"}
+    params = {"node": node, "path": re.sub(r"(/\.?)+\Z", "/", path), "to": "here"}
     async with client.stream("cp", params) as stream:
         if target == "-":
             while data := await stream.read():
