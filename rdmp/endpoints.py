@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Where an RDMP server listens, as a text: ``tls:host:port``, ``unix:/path`` or, for development, ``tcp:host:port``."""
+"""Where an RDMP server listens, as a text: ``tls:host:port``, ``unix:/path`` or, in tests, ``tcp:host:port``."""
 
 from __future__ import annotations
 
@@ -27,9 +27,7 @@ class Endpoint:
         portless = host.endswith(":") and not host.endswith("::")  # fd77::33 is an address, and 33 no port
         if kind in ("tls", "tcp") and host and not portless and port.isdecimal() and 0 < int(port) < 65536:
             return cls(kind, host=host, port=int(port))
-        raise ValueError(
-            f"{text!r} is no endpoint; use unix:/path, tls:host:port or tcp:host:port (loopback, for development)"
-        )
+        raise ValueError(f"{text!r} is no endpoint; use tls:host:port or unix:/path")
 
     def __str__(self) -> str:
         if self.kind == "unix":

@@ -48,7 +48,7 @@ def test_a_file_of_an_earlier_version_is_good(tmp_path: Path) -> None:
     ("text", "told"),
     [
         (SMALL + "[engine]\n", r"unknown table \[engine\]; known are agent, rdmp, limits, docker, workload"),
-        ('[agent]\norchestrators = ["192.0.2.1"]\n', "is no endpoint; use unix:/path, tls:host:port"),
+        ('[agent]\norchestrators = ["192.0.2.1"]\n', "is no endpoint; use tls:host:port or unix:/path"),
         (SMALL + 'state_dir = "here"\n', r"\[agent\] state_dir: found 'here', must be an absolute path"),
         (
             SMALL + "[limits]\nparallel_starts = 0\n",
