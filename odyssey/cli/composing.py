@@ -76,6 +76,9 @@ def carry_over(app: App, wanted: Wanted) -> None:
     if not wanted.to and Path(to).is_symlink():
         raise Failure(f"{to} is a link, to {os.path.realpath(to)}; remove it, or name a file with --to", Exit.REFUSED)
     if to != "-":
+        if os.path.realpath(to) in map(os.path.realpath, {place.file for place in project.places.values()}):
+            advice = "--to names the platform document that is written; compose files are named without an option"
+            raise Failure(f"{to} is a compose file of this project, and would be lost", Exit.REFUSED, advice=advice)
         _write(app, Path(to), made.document, force=wanted.force)
     for name, value in values.items():
         require_done(give(app, made.document["platform"], name, value, CallOptions()))

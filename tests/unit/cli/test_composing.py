@@ -67,6 +67,11 @@ def test_what_somebody_edited_is_not_replaced(ctl: Ctl, folder: Path) -> None:
     assert ctl(*arguments, "--force").exit_code == 0
 
 
+def test_a_compose_file_is_not_replaced_even_by_force(ctl: Ctl, folder: Path) -> None:
+    refused = ctl("platform", "import", "--border", "edge", "--to", str(folder / "compose.yaml"), "--force")
+    assert (refused.exit_code, (folder / "compose.yaml").read_text()) == (3, COMPOSE)
+
+
 def test_of_several_borders_one_has_to_be_named(ctl: Ctl, daemon: FakeDaemon, folder: Path) -> None:
     borders(daemon, "wan", "lan")
     result = ctl("platform", "import")
