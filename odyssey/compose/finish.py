@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from odyssey.compose.draft import Draft
 from odyssey.compose.health import usual
 from odyssey.compose.images import MEMORY, full, known
-from odyssey.compose.ports import dockerfile
+from odyssey.compose.ports import dockerfile, ground
 from odyssey.compose.shapes import flag
 from odyssey.compose.talks import HOST_VARIABLE, SCHEMES, Talks, host_pattern, mentions, names_of, port_beside, stores
 from odyssey.model.platform import ALIASES_LIMIT
@@ -41,8 +41,7 @@ def memory(draft: Draft) -> None:
     """Compose sets no limit; here a host has to know what to keep free."""
     said = draft.document.setdefault("resources", {})
     if "memoryMiB" not in said:
-        built = dockerfile(draft)
-        facts = known(built.image if built is not None else draft.service.get("image", ""))
+        facts = known(ground(draft))
         said["memoryMiB"] = facts.memory if facts is not None else MEMORY
         draft.guessed("deploy", f"no limit of memory is said: {said['memoryMiB']} MiB")
 

@@ -14,7 +14,7 @@ from odyssey.compose import shapes
 from odyssey.compose.draft import Draft, Json, tidy
 from odyssey.compose.files import File, Folder
 from odyssey.compose.images import keeps, listed
-from odyssey.compose.ports import dockerfile
+from odyssey.compose.ports import dockerfile, ground
 from rdmp.texts import named
 
 FILES_LIMIT, BYTES_LIMIT = 64, 256 << 10
@@ -193,10 +193,8 @@ def _is_both(draft: Draft, mount: Json) -> bool:
 
 def _kept(draft: Draft) -> tuple[list[str], bool]:
     """Where the image keeps data, and whether it tells so itself."""
-    built = dockerfile(draft)
-    ground = built.image if built is not None else draft.service.get("image", "")
     sure = draft.options.volumes.get(listed(draft.document.get("image", "")))
-    return list(map(posixpath.normpath, keeps(ground) if sure is None else sure)), sure is not None
+    return list(map(posixpath.normpath, keeps(ground(draft)) if sure is None else sure)), sure is not None
 
 
 def _own(draft: Draft, target: str, what: Json) -> None:

@@ -86,7 +86,6 @@ def ports_of(draft: Draft, named: Sequence[str], *, asked: bool) -> Ports:
 
 
 def _unsaid(draft: Draft, *, hints: bool = True) -> Ports:
-    service = draft.service
     image = listed(draft.document.get("image", ""))
     if found := draft.options.images.get(image):
         return Ports(found, f"the image {image}", inherited=True)
@@ -96,10 +95,9 @@ def _unsaid(draft: Draft, *, hints: bool = True) -> Ports:
     for source, ports in _hints(draft) if hints else ():
         if ports:
             return Ports(tuple(dict.fromkeys(f"{port}/tcp" for port in ports)), source, guessed=True)
-    ground = built.image if built is not None else service.get("image", "")
-    if (facts := known(ground)) is not None:
+    if (facts := known(base := ground(draft))) is not None:
         usual = tuple(f"{port}/tcp" for port in facts.ports)
-        return Ports(usual, f"what is known of {ground}", guessed=True, inherited=True)
+        return Ports(usual, f"what is known of {base}", guessed=True, inherited=True)
     return Ports()
 
 
@@ -112,6 +110,12 @@ def _hints(draft: Draft) -> Iterator[tuple[str, list[str]]]:
     yield "its command", _OWN.findall(" ".join(service.get("command", ())))
     yield "its variable PORT", [environment["PORT"]] if environment.get("PORT", "").isdigit() else []
     yield "its environment", [port for value in environment.values() for port in _OWN.findall(value)]
+
+
+def ground(draft: Draft) -> str:
+    """The image of a service, or that on which its Dockerfile builds."""
+    built = dockerfile(draft)
+    return built.image if built is not None else str(draft.service.get("image", ""))
 
 
 def dockerfile(draft: Draft) -> Dockerfile | None:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from odyssey.compose.draft import Draft
 from odyssey.compose.images import Known, known
-from odyssey.compose.ports import Ports, dockerfile, ports_of
+from odyssey.compose.ports import Ports, ground, ports_of
 from odyssey.compose.report import Talk
 
 SCHEMES = {
@@ -136,8 +136,7 @@ def stores(draft: Draft) -> bool:
 
 
 def _facts(draft: Draft) -> Known | None:
-    built = dockerfile(draft)
-    return known(built.image if built is not None else draft.service.get("image", ""))
+    return known(ground(draft))
 
 
 def _named(draft: Draft, drafts: Mapping[str, Draft]) -> Iterator[Mention]:
