@@ -214,7 +214,9 @@ def _network_mode(draft: Draft, value: str, key: str) -> None:
     if value.startswith(("service:", "container:")):
         draft.impossible(key, f"{value}; two programs of one address belong into one image, or use the other's name")
     elif value == "host":
-        draft.changed(key, "has an address of its own; say its ports with ports or expose")
+        draft.changed(
+            key, "has an address of its own, and localhost is itself alone; say its ports with ports or expose"
+        )
     else:
         draft.changed(key, "has an address of its own")
 

@@ -73,7 +73,7 @@ class Dockerfile:
 def ports_of(draft: Draft, named: Sequence[str], *, asked: bool) -> Ports:
     """The ports of a service; `named` are those under which others know it, and `asked` that one names no port."""
     service = draft.service
-    said = [*(f"{port['target']}/{port['protocol']}" for port in service.get("ports", ())), *service.get("expose", ())]
+    said = _said(draft)
     if not said and not named:
         return _unsaid(draft)
     sure = tuple(dict.fromkeys((*said, *named)))
@@ -83,6 +83,19 @@ def ports_of(draft: Draft, named: Sequence[str], *, asked: bool) -> Ports:
     beside = tuple(port for port in usual if port not in sure)
     both = tuple(port for port in named if port in said)
     return Ports((*sure, *beside), "the compose file", beside=beside, doubtful=unnamed and not usual, named=both)
+
+
+def on_machine(draft: Draft) -> list[int]:
+    """The ports that a service opens on Docker's machine itself, by ``network_mode: host``."""
+    if draft.service.get("network_mode") != "host":
+        return []
+    # No hints: for such a service localhost:PORT may as well be another one.
+    return [int(port.partition("/")[0]) for port in _said(draft) or _unsaid(draft, hints=False).ports]
+
+
+def _said(draft: Draft) -> list[str]:
+    service = draft.service
+    return [*(f"{port['target']}/{port['protocol']}" for port in service.get("ports", ())), *service.get("expose", ())]
 
 
 def _unsaid(draft: Draft, *, hints: bool = True) -> Ports:

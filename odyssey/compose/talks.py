@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from odyssey.compose.draft import Draft
 from odyssey.compose.images import Known, known
-from odyssey.compose.ports import Ports, ground, ports_of
+from odyssey.compose.ports import Ports, ground, on_machine, ports_of
 from odyssey.compose.report import Talk
 
 SCHEMES = {
@@ -159,9 +159,10 @@ def _named(draft: Draft, drafts: Mapping[str, Draft]) -> Iterator[Mention]:
 
 
 def through_host(draft: Draft, other: Draft) -> Iterator[tuple[str, str, int]]:
-    """Where a service names a port that another one publishes on their machine, in which words, and the port behind."""
+    """Where a service names a port that another one has on their machine, in which words, and the port behind."""
     local = ("localhost", "127.0.0.1") if draft.service.get("network_mode") == "host" else ()
     published = {one.get("published"): one["target"] for one in other.service.get("ports", ())}
+    published |= {str(port): port for port in set(on_machine(other)).difference(on_machine(draft))}
     for host in ("host.docker.internal", *local) if published else ():
         for where, port in mentions(draft, [host]):
             if str(port) in published:

@@ -168,6 +168,16 @@ def test_a_published_port_of_the_machine_means_its_service(mode: str, host: str,
     assert ("No client can connect to proxy" in steps) is (mode == "host")
 
 
+@pytest.mark.parametrize("db", ["image: postgres", "image: b, expose: [5432]"])
+def test_services_in_the_network_of_the_machine_meet_at_localhost(db: str) -> None:
+    found = made(f"""services:
+      web: {{image: a, network_mode: host, environment: {{URL: 'postgres://u@localhost/x'}}}}
+      cron: {{image: a, network_mode: host, environment: {{URL: 'localhost:5432'}}}}
+      db: {{{db}, network_mode: host, environment: {{LISTEN: 'localhost:5432'}}}}""")
+    steps = [step.partition(": in ")[2] for step in found.report.steps if "leads to no other node" in step]
+    assert steps == [f"{user} (its variable URL) write db:5432" for user in ("web", "cron")]
+
+
 def test_nobody_has_to_allow_what_every_node_has() -> None:
     text = "services: {a: {image: a, cap_drop: [ALL], cap_add: [CHOWN, SETUID, SYS_CHROOT]}}"
     assert networks(text)["a"]["capabilities"] == ["SYS_CHROOT"]
