@@ -30,6 +30,8 @@ _DATA = re.compile(
     r"/var/(lib|opt|log|spool)/|/(data|db|database|storage|uploads?|backups?|logs?|cache|media|letsencrypt)(/|$)"
 )
 """Paths under which programs write."""
+_FLEETING = re.compile(r"(/var)?/(tmp|run|log|cache|sys|dev)(/|$)")
+"""`VOLUME`s of a Dockerfile that are not worth tying a node to its host, and a gap in each update."""
 _PROGRAMS = (".py", ".rb", ".php", ".js", ".sh")
 """How the names of files end that are run, and not written."""
 _SQLITE = b"SQLite format 3\0"
@@ -194,7 +196,10 @@ def _is_both(draft: Draft, mount: Json) -> bool:
 def _kept(draft: Draft) -> tuple[list[str], bool]:
     """Where the image keeps data, and whether it tells so itself."""
     sure = draft.options.volumes.get(listed(draft.document.get("image", "")))
-    return list(map(posixpath.normpath, keeps(ground(draft)) if sure is None else sure)), sure is not None
+    built = dockerfile(draft)
+    own = [path for path in built.volumes if not _FLEETING.match(path)] if built is not None else []
+    paths = (*keeps(ground(draft)), *own) if sure is None else sure
+    return list(map(posixpath.normpath, paths)), sure is not None
 
 
 def _own(draft: Draft, target: str, what: Json) -> None:

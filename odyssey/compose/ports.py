@@ -16,9 +16,13 @@ from odyssey.compose.variables import substituted
 
 PORTS_LIMIT = 64
 """Ports of one dependency."""
-_INSTRUCTION = re.compile(r"^\s*(FROM|EXPOSE|ENV|ARG|COPY|ADD|HEALTHCHECK)\s+(.*)$", re.IGNORECASE | re.MULTILINE)
+_INSTRUCTION = re.compile(
+    r"^\s*(FROM|EXPOSE|ENV|ARG|COPY|ADD|HEALTHCHECK|VOLUME)\s+(.*)$", re.IGNORECASE | re.MULTILINE
+)
 _STAGE = re.compile(r"(?:--\S+\s+)*(\S+)(?:\s+AS\s+(\S+))?", re.IGNORECASE)
 _ASSIGNED = re.compile(r"(\w+)(?:=|\s+)\"?([^\s\"]*)")
+_VARIABLE = re.compile(r"\$\{?(\w+)(?![\w:+-])")
+_PATH = re.compile(r'"([^"]*)"|([^\s"]+)')
 _OWN = re.compile(r"(?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1?\]|://\+):(\d{2,5})(?!\d)")
 _LABEL = re.compile(r"loadbalancer\.server\.port=(\d+)")
 _OPTIONAL = ("22/tcp", "443/tcp", "8443/tcp", "2345/tcp", "5005/tcp", "5678/tcp", "5858/tcp", "9229/tcp")
@@ -61,13 +65,14 @@ class Ports:
 class Dockerfile:
     """What the stages of a Dockerfile tell that lead to one of them.
 
-    That is ports, the image at the ground, whether files are copied, and whether it has a HEALTHCHECK.
+    That is ports, the image at the ground, whether files are copied, whether it has a HEALTHCHECK, and its VOLUMEs.
     """
 
     ports: tuple[str, ...]
     image: str
     copies: bool
     checks: bool = False
+    volumes: tuple[str, ...] = ()
 
 
 def ports_of(draft: Draft, named: Sequence[str], *, asked: bool) -> Ports:
@@ -168,7 +173,9 @@ def _stages(text: str, target: str, arguments: dict[str, str]) -> Dockerfile:
                 ports = _filled(rest, variables).split()
                 found = replace(found, ports=(*found.ports, *_exposed(ports)))
             case "ENV" | "ARG":
-                variables |= {**dict(_ASSIGNED.findall(_filled(rest, variables))), **arguments}
+                variables |= {**dict(_ASSIGNED.findall(_partly(rest, variables))), **arguments}
+            case "VOLUME":
+                found = replace(found, volumes=(*found.volumes, *_paths(_partly(rest, variables))))
             case "HEALTHCHECK":
                 found = replace(found, checks=rest.strip().upper() != "NONE")
             case _:
@@ -184,8 +191,19 @@ def _filled(text: str, variables: dict[str, str]) -> str:
         return text
 
 
+def _partly(text: str, variables: dict[str, str]) -> str:
+    """Leave a $ for a variable that the image at the ground may set: $HOME/data is not /data."""
+    return _filled(text, dict.fromkeys(_VARIABLE.findall(text), "$") | variables)
+
+
+def _paths(text: str) -> list[str]:
+    """The absolute paths of ``/a /b`` or ``["/a", "/b"]`` that are known in full."""
+    words = (quoted or plain for quoted, plain in _PATH.findall(text))
+    return [word for word in words if word.startswith("/") and "$" not in word]
+
+
 def _exposed(ports: list[str]) -> list[str]:
     try:
-        return shapes.exposed(ports)
+        return shapes.exposed([port for port in ports if "$" not in port])
     except ValueError:
         return []

@@ -442,3 +442,19 @@ def test_the_members_of_zookeeper_can_elect_and_keep_their_data() -> None:
 
 def test_a_port_that_moves_is_told_once_for_tcp_and_udp() -> None:
     assert "; 1053 is 53 now" in told("services: {a: {image: a, ports: ['1053:53', '1053:53/udp']}}", Kind.CHANGED)
+
+
+@pytest.mark.parametrize(
+    ("lines", "paths"),
+    [
+        ('VOLUME ["/a b","/c/"]\r\nvolume /d /e', ["/a b", "/c", "/d", "/e"]),
+        ("ENV D=/srv\nVOLUME ${D}/a ${E:-/b}", ["/srv/a", "/b"]),
+        ("ENV D=$HOME/a\nVOLUME $D ${HOME}/b /c/$USER", []),
+        ("VOLUME /tmp /var/log/nginx /runner", ["/runner"]),
+        ("VOLUME /a\nFROM y", []),
+        ("VOLUME /a\nFROM first", ["/a"]),
+    ],
+)
+def test_the_volumes_of_a_dockerfile_outlive_an_update(lines: str, paths: list[str]) -> None:
+    found = networks("services: {a: {build: .}}", Dockerfile=f"FROM x AS first\n{lines}")["a"]
+    assert list(found.get("volumes", ())) == paths
