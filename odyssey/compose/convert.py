@@ -204,8 +204,9 @@ def _warnings(drafts: dict[str, Draft]) -> Iterator[str]:
     volumes = {draft.network: draft.document.get("volumes", {}).values() for draft in drafts.values()}
     own = [network for network, its in volumes.items() if any("nfs" not in one for one in its)]
     if own:
-        text = f"The data that you have does not come along, and volumes begin empty ({', '.join(own)}): after the "
-        yield text + "first apply bring it by odysseyctl exec -i or odysseyctl cp, as docs/compose.md shows"
+        text = f"The data of Compose does not come along, and new volumes begin empty ({', '.join(own)}): after the "
+        text += "first apply bring it by odysseyctl exec -i or odysseyctl cp, as docs/compose.md shows. "
+        yield text + "Volumes that the platform has already keep their data"
     local = [draft.network for draft in drafts.values() if draft.service.get("ports")]
     closed = [draft for draft in drafts.values() if "exposedTo" not in draft.document]
     if bare := ", ".join(draft.network for draft in closed if draft.service.get("network_mode") == "host"):

@@ -75,7 +75,7 @@ def test_others_use_more_than_the_port_that_is_published(user: str, server: str,
 def test_volumes_begin_empty_and_replicas_share_those_with_a_name() -> None:
     text = "volumes: {d: }\nservices: {a: {image: a, deploy: {replicas: 2}, volumes: ['d:/d', /own]}, b: {image: b}}"
     assert networks(text)["a"]["volumes"] == {"/d": {"shared": "d"}, "/own": {}}
-    assert any("volumes begin empty (a)" in step for step in made(text).report.steps)
+    assert any("new volumes begin empty (a)" in step and "keep their data" in step for step in made(text).report.steps)
 
 
 def test_immich_reaches_its_models_and_has_room() -> None:
