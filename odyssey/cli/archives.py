@@ -8,10 +8,16 @@ import shutil
 import stat
 import tarfile
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import IO
 
 from odyssey.cli.exits import Exit, Failure
+
+_OF_A_NODE = 1_000_000_000
+"""The time (September 2001) by which a link that a node chose is told from the user's own; links take no xattrs."""
+_LINKS_LIMIT = 40
+"""Links that one path may lead through, as in path_resolution(7)."""
 
 
 def names_contents(path: str) -> bool:
@@ -25,6 +31,7 @@ def pack(source: str, target: str, found: str, archive: tarfile.TarFile) -> None
     `found` is directory, file or nothing. A link stays one, but with a slash behind it. Everything belongs to root.
     Raises Failure and OSError.
     """
+    _followed(os.path.dirname(source))
     directory = stat.S_ISDIR(os.lstat(source).st_mode)
     if found == "directory":
         name = "." if names_contents(source) else os.path.basename(os.path.abspath(source))
@@ -46,28 +53,47 @@ def _of_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
 def unpack(archive: tarfile.TarFile, source: str, target: str) -> Iterator[str]:
     """Write the archive of the path `source` of a node to the path `target` here; yield what had to be left out.
 
-    Nothing is written through a link that the archive brings. Raises Failure and OSError.
+    Nothing is written through a link that this archive brings, or an earlier one brought. Raises Failure and OSError.
     """
-    root, named = None, Path(os.path.realpath(target))
+    root, named = None, _followed(target)
+    brought: set[str] = set()
     for member in archive:
         if root is None:
-            root = _root(source, target, directory=member.isdir())
+            root = _root(source, target, named, directory=member.isdir())
         path = _within(root, member.name)
-        if member.issym() and path == named:  # the same command would follow it next time, as one of the user's
-            text = f"{source} is a link to {member.linkname}, and a later copy to {target} would write there"
+        if member.issym() and path == named:  # other programs would follow it
+            text = f"{source} is a link to {member.linkname}, and what is written to {target} would go there"
             raise _refused(f"{text}; copy what it leads to, or copy the link into a directory")
+        if member.islnk() and member.linkname not in brought:  # else a key of the user gets a harmless name
+            raise _refused(f"{member.name} is a hard link to {member.linkname}, which the archive did not bring")
         try:
             written = _write(archive, member, path, root)
         except OSError as error:  # most often a full disk
             text = f"cannot write {path}: {error.strerror}; what was copied before it is there"
             raise Failure(text, Exit.FAILED) from error
-        if not written:
+        if written:
+            brought.add(member.name)
+        else:
             yield f"{member.name} is no file, directory or link: left out"
 
 
-def _root(source: str, target: str, *, directory: bool) -> Path:
-    """Where the first member of an archive comes to lie. Links that somebody named here are followed."""
-    path = Path(target).resolve()
+def _followed(named: str) -> Path:
+    """Where a path leads by the links of the user. Raises Failure at one that a copy out of a node has laid."""
+    path, rest, links = Path(), list(Path(named).absolute().parts), 0
+    while rest:
+        path = Path(os.path.normpath(path / rest.pop(0)))
+        if path.is_symlink():
+            if path.lstat().st_mtime == _OF_A_NODE:
+                text = f"{path} is a link that came out of a node, and leads to {path.readlink()}"
+                raise _refused(f"{text}; remove it, or name that place if you mean it")
+            if (links := links + 1) > _LINKS_LIMIT:
+                raise _refused(f"{named} leads through too many links; name the place itself")
+            path, rest = path.parent, [*path.readlink().parts, *rest]
+    return path
+
+
+def _root(source: str, target: str, path: Path, *, directory: bool) -> Path:
+    """Where the first member of an archive comes to lie; `target` leads to `path`."""
     if path.is_dir():
         # Not the name in the archive: a host that was broken into would say .bashrc.
         return path if names_contents(source) else path / os.path.basename(os.path.normpath(f"/{source}"))
@@ -103,8 +129,10 @@ def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, root: 
         path.unlink()
     if member.issym():
         path.symlink_to(member.linkname)
+        with suppress(OSError):  # not every file system gives links a time
+            os.utime(path, (_OF_A_NODE, _OF_A_NODE), follow_symlinks=False)
     elif member.islnk():
-        path.hardlink_to(_within(root, member.linkname))
+        os.link(_within(root, member.linkname), path, follow_symlinks=False)
     else:
         data = archive.extractfile(member)
         assert data is not None, "a file has bytes"

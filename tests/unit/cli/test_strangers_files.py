@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from odyssey.cli.archives import unpack
+from odyssey.cli.archives import pack, unpack
 from odyssey.cli.documents import outside, with_files
 from odyssey.cli.exits import Failure
 from odyssey.cli.program import program
@@ -134,3 +134,46 @@ def test_a_folder_that_is_there_keeps_its_mode(tmp_path: Path, mode: int) -> Non
     tmp_path.chmod(mode)
     copy("/log/.", tmp_path, tarfile.DIRTYPE)
     assert tmp_path.stat().st_mode & 0o7777 == mode
+
+
+def bring(folder: Path, *links: tuple[bytes, str, str]) -> None:
+    """Unpack the contents of a folder with these links: kind, name, and where it leads."""
+    data = b""
+    for kind, name, to in links:
+        member = tarfile.TarInfo(f"out/{name}")
+        member.type, member.linkname = kind, to
+        data += member.tobuf()
+    with tarfile.open(fileobj=io.BytesIO(data)) as archive:
+        list(unpack(archive, "/out/.", str(folder)))
+
+
+@pytest.mark.parametrize("way", ["logs/", "logs/.", "logs/key", "mine/key"])
+def test_no_later_copy_follows_a_link_of_a_node(tmp_path: Path, way: str) -> None:
+    (keys := tmp_path / "keys").mkdir()
+    (keys / "key").write_text("hush")
+    (tmp_path / "mine").symlink_to("logs")
+    bring(tmp_path, (tarfile.SYMTYPE, "logs", str(keys)))
+    with pytest.raises(Failure, match="logs is a link that came out of a node"):
+        copy("/key", tmp_path / way, tarfile.REGTYPE)
+    with tarfile.open(fileobj=io.BytesIO(), mode="w") as archive:
+        pack(f"{tmp_path}/logs", "/", "directory", archive)  # the link itself may go back
+        with pytest.raises(Failure, match="came out of a node"):
+            pack(f"{tmp_path}/{way}", "/", "directory", archive)
+    assert (keys / "key").read_text() == "hush"
+
+
+def test_a_link_of_the_user_is_followed_but_not_in_a_circle(tmp_path: Path) -> None:
+    (tmp_path / "mine").symlink_to("saved")
+    copy("/log", tmp_path / "mine", tarfile.REGTYPE)
+    assert (tmp_path / "saved").is_file()
+    (tmp_path / "loop").symlink_to("loop")
+    with pytest.raises(Failure, match="too many links"):
+        copy("/log", tmp_path / "loop", tarfile.REGTYPE)
+
+
+def test_a_hard_link_leads_only_to_what_the_same_archive_brought(tmp_path: Path) -> None:
+    (tmp_path / "key").write_text("hush")
+    with pytest.raises(Failure, match="did not bring"):
+        bring(tmp_path, (tarfile.LNKTYPE, "log", "out/key"))
+    bring(tmp_path, (tarfile.SYMTYPE, "a", "key"), (tarfile.LNKTYPE, "b", "out/a"))
+    assert (tmp_path / "b").is_symlink() and (tmp_path / "key").stat().st_nlink == 1
