@@ -17,7 +17,7 @@ _UNLIKE_DOCKER = {
     "(exec|chroot|mknod)\\b.{0,200}[Oo]peration not permitted": (
         'a node has fewer "capabilities" than Docker gives; a program does not start without those that getcap shows'
     ),
-    "(chown|chmod): .{0,200}Read-only file system|sed: .{0,200}[Rr]esource busy": (
+    "(chown|chmod): .{0,200}Read-only file system|\\bsed: .{0,200}[Rr]esource busy": (
         'if that is one of "files" or "secrets", which cannot be changed: put it elsewhere, and copy it at the start'
     ),
 }

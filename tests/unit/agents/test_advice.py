@@ -29,3 +29,4 @@ def test_a_limit_of_containers_is_named(log: str, word: str) -> None:
 def test_another_refusal_gets_no_advice() -> None:
     assert advice_for("logging to /dev/stdout\n/data: Permission denied") == ""
     assert advice_for("chown: /data: Operation not permitted") == ""
+    assert advice_for("/dev/ttyUSB0 cannot be used: Device or resource busy") == ""
