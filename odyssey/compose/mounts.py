@@ -32,6 +32,8 @@ _DATA = re.compile(
 """Paths under which programs write."""
 _FLEETING = re.compile(r"(/var)?/(tmp|run|log|cache|sys|dev)(/|$)")
 """`VOLUME`s of a Dockerfile that are not worth tying a node to its host, and a gap in each update."""
+_LIBRARIES = ("node_modules", "vendor", "venv", ".venv", "site-packages", "bundle")
+"""Folders that a build fills with code."""
 _PROGRAMS = (".py", ".rb", ".php", ".js", ".sh")
 """How the names of files end that are run, and not written."""
 _SQLITE = b"SQLite format 3\0"
@@ -175,6 +177,10 @@ def of_image(draft: Draft) -> None:
             _own(draft, path, {})
             note = draft.changed if sure else draft.guessed
             note("image", f"keeps data in {path}: a volume of the node, so that an update does not leave it behind")
+    for path, code in _declared(draft).items():
+        if code and path not in (*paths, *mounted, *lasting):
+            text = f"The VOLUME {path} of {draft.network} seems to hold code, which a volume would keep old. What is"
+            draft.steps.append(f'{text} written there can be lost at an update: name folders with data in "volumes"')
 
 
 def halves(drafts: Collection[Draft]) -> None:
@@ -196,10 +202,22 @@ def _is_both(draft: Draft, mount: Json) -> bool:
 def _kept(draft: Draft) -> tuple[list[str], bool]:
     """Where the image keeps data, and whether it tells so itself."""
     sure = draft.options.volumes.get(listed(draft.document.get("image", "")))
-    built = dockerfile(draft)
-    own = [path for path in built.volumes if not _FLEETING.match(path)] if built is not None else []
+    own = [path for path, code in _declared(draft).items() if not code]
     paths = (*keeps(ground(draft)), *own) if sure is None else sure
     return list(map(posixpath.normpath, paths)), sure is not None
+
+
+def _declared(draft: Draft) -> dict[str, bool]:
+    """The `VOLUME`s of its Dockerfile, and whether each holds code: no later image gets that into a volume."""
+    built = dockerfile(draft)
+    if built is None:
+        return {}
+    return {
+        path: posixpath.basename(path) in _LIBRARIES
+        or any(_within(one, path) and not _DATA.search(one) for one in built.code)
+        for path in map(posixpath.normpath, built.volumes)
+        if not _FLEETING.match(path)
+    }
 
 
 def _own(draft: Draft, target: str, what: Json) -> None:

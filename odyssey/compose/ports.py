@@ -17,12 +17,14 @@ from odyssey.compose.variables import substituted
 PORTS_LIMIT = 64
 """Ports of one dependency."""
 _INSTRUCTION = re.compile(
-    r"^\s*(FROM|EXPOSE|ENV|ARG|COPY|ADD|HEALTHCHECK|VOLUME)\s+(.*)$", re.IGNORECASE | re.MULTILINE
+    r"^\s*(FROM|EXPOSE|ENV|ARG|COPY|ADD|HEALTHCHECK|VOLUME|WORKDIR)\s+(.*)$", re.IGNORECASE | re.MULTILINE
 )
 _STAGE = re.compile(r"(?:--\S+\s+)*(\S+)(?:\s+AS\s+(\S+))?", re.IGNORECASE)
 _ASSIGNED = re.compile(r"(\w+)(?:=|\s+)\"?([^\s\"]*)")
 _VARIABLE = re.compile(r"\$\{?(\w+)(?![\w:+-])")
 _PATH = re.compile(r'"([^"]*)"|([^\s"]+)')
+_NO_CODE = re.compile(r"--.*|.*\.(conf|cfg|cnf|ini|toml|ya?ml|json|xml|properties|txt|csv|sql|db|sqlite3?)")
+"""Options of COPY, and files of settings or first data."""
 _OWN = re.compile(r"(?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1?\]|://\+):(\d{2,5})(?!\d)")
 _LABEL = re.compile(r"loadbalancer\.server\.port=(\d+)")
 _OPTIONAL = ("22/tcp", "443/tcp", "8443/tcp", "2345/tcp", "5005/tcp", "5678/tcp", "5858/tcp", "9229/tcp")
@@ -66,6 +68,7 @@ class Dockerfile:
     """What the stages of a Dockerfile tell that lead to one of them.
 
     That is ports, the image at the ground, whether files are copied, whether it has a HEALTHCHECK, and its VOLUMEs.
+    `code` are the paths to which it copies what may be programs.
     """
 
     ports: tuple[str, ...]
@@ -73,6 +76,8 @@ class Dockerfile:
     copies: bool
     checks: bool = False
     volumes: tuple[str, ...] = ()
+    workdir: str = "/"
+    code: tuple[str, ...] = ()
 
 
 def ports_of(draft: Draft, named: Sequence[str], *, asked: bool) -> Ports:
@@ -147,7 +152,7 @@ def dockerfile(draft: Draft) -> Dockerfile | None:
         if not isinstance(file, File) or file.content is None:
             return None
         text = file.content.decode(errors="replace")
-    return _stages(text.replace("\\\n", " "), str(build.get("target", "")), _arguments(build))
+    return _stages(re.sub(r"\\[ \t\r]*\n", " ", text), str(build.get("target", "")), _arguments(build))
 
 
 def _arguments(build: dict[str, object]) -> dict[str, str]:
@@ -172,14 +177,19 @@ def _stages(text: str, target: str, arguments: dict[str, str]) -> Dockerfile:
             case "EXPOSE":
                 ports = _filled(rest, variables).split()
                 found = replace(found, ports=(*found.ports, *_exposed(ports)))
+            case "ARG" if rest.strip().isidentifier():  # empty, which is not unknown
+                variables.setdefault(rest.strip(), "")
             case "ENV" | "ARG":
                 variables |= {**dict(_ASSIGNED.findall(_partly(rest, variables))), **arguments}
             case "VOLUME":
                 found = replace(found, volumes=(*found.volumes, *_paths(_partly(rest, variables))))
             case "HEALTHCHECK":
                 found = replace(found, checks=rest.strip().upper() != "NONE")
+            case "WORKDIR":
+                found = replace(found, workdir=posixpath.join(found.workdir, _partly(rest, variables).strip('" \r')))
             case _:
-                found = replace(found, copies=True)
+                code = _copied(_partly(rest, variables), found.workdir)
+                found = replace(found, copies=True, code=(*found.code, *code))
         stages[name or str(len(stages))] = found
     return found
 
@@ -200,6 +210,12 @@ def _paths(text: str) -> list[str]:
     """The absolute paths of ``/a /b`` or ``["/a", "/b"]`` that are known in full."""
     words = (quoted or plain for quoted, plain in _PATH.findall(text))
     return [word for word in words if word.startswith("/") and "$" not in word]
+
+
+def _copied(text: str, workdir: str) -> list[str]:
+    """Where a COPY or ADD puts its files, unless none of them can be a program."""
+    words = [quoted or plain for quoted, plain in _PATH.findall(text) if plain not in ("[", ",", "]")]
+    return [] if all(map(_NO_CODE.fullmatch, words[:-1])) else [posixpath.normpath(posixpath.join(workdir, words[-1]))]
 
 
 def _exposed(ports: list[str]) -> list[str]:

@@ -453,8 +453,25 @@ def test_a_port_that_moves_is_told_once_for_tcp_and_udp() -> None:
         ("VOLUME /tmp /var/log/nginx /runner", ["/runner"]),
         ("VOLUME /a\nFROM y", []),
         ("VOLUME /a\nFROM first", ["/a"]),
+        ("VOLUME /a \\\r\n /b", ["/a", "/b"]),
+        ("ARG MIRROR\nARG BASE=${MIRROR}postgres:16\nFROM $BASE", ["/var/lib/postgresql/data"]),
     ],
 )
 def test_the_volumes_of_a_dockerfile_outlive_an_update(lines: str, paths: list[str]) -> None:
     found = networks("services: {a: {build: .}}", Dockerfile=f"FROM x AS first\n{lines}")["a"]
     assert list(found.get("volumes", ())) == paths
+
+
+@pytest.mark.parametrize(
+    ("lines", "paths"),
+    [
+        ("WORKDIR /srv\nWORKDIR app\nCOPY . .\nVOLUME /srv/app/ /srv/app/uploads", ["/srv/app/uploads"]),
+        ('COPY --from=b ["dist", "/www/html/"]\nVOLUME /www', []),
+        ("COPY . /app\nVOLUME /app/node_modules", []),
+        ("ADD seed /data\nCOPY a.yml /config/\nCOPY --chown=1 a.py /x/\nVOLUME /data /config /x", ["/data", "/config"]),
+    ],
+)
+def test_no_volume_keeps_the_code_of_the_first_image(lines: str, paths: list[str]) -> None:
+    found = made("services: {a: {build: .}}", Dockerfile=f"FROM x\n{lines}")
+    assert list(found.document["networks"]["a"].get("volumes", ())) == paths
+    assert sum("seems to hold code" in step for step in found.report.steps) == 1
