@@ -15,7 +15,7 @@ from typing import Any
 
 import schemas
 from agents.driver import HostDriver, NodeError, NodeFault, NodeSilent
-from agents.namespace import Namespace
+from agents.namespace import Namespace, lacks_descriptors
 from agents.spec import Committed, Control, NodeSpec
 from agents.table import NodeTable
 from rdmp.frames import Decoder, FrameError, encode
@@ -34,7 +34,8 @@ _log = logging.getLogger(__name__)
 async def ask(control: Control, namespace: Namespace, method: str, params: Json, limit: float) -> Json:
     """Ask the program of a node something, and wait at most `limit` seconds for the answer.
 
-    Raises NodeSilent if there is no answer, and NodeFault with its own words if it refuses.
+    Raises NodeSilent if there is no answer, NodeFault with its own words if it refuses, and OSError if no file
+    descriptor is left.
     """
     where = f"the control channel (127.0.0.1:{control.port})"
     try:
@@ -47,6 +48,8 @@ async def ask(control: Control, namespace: Namespace, method: str, params: Json,
     except TimeoutError as error:
         raise NodeSilent(f"{where} did not answer {method} within {limit:g} s") from error
     except OSError as error:
+        if lacks_descriptors(error):
+            raise
         raise NodeSilent(f"{where}: {error.strerror or error}") from error
     except FrameError as error:
         raise NodeFault(f"{where} answered {method} with something else than a message: {error}") from error

@@ -165,7 +165,10 @@ class HostDriver(ABC):
         """Make one health check; a node without one is healthy while its process runs."""
 
     def stalled(self, node: str) -> str | None:
-        """Tell why a node cannot serve while the engine is away, if the kernel shows that. It does not wait."""
+        """Tell why a node cannot serve while the engine is away, if the kernel shows that.
+
+        It does not wait. Raises OSError.
+        """
         return None
 
     @abstractmethod

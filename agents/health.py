@@ -10,7 +10,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 
-from agents.namespace import Namespace
+from agents.namespace import Namespace, lacks_descriptors
 from agents.spec import Health
 
 FIRST_PAUSE = 0.01  # seconds; the pause grows from here to the interval, so that a quick node is found quickly
@@ -46,7 +46,10 @@ def pauses(interval: float) -> Iterator[float]:
 
 
 async def probe(health: Health, address: str, namespace: Namespace, run: RunCommand) -> Probe:
-    """Make one check by HTTP, TCP or a command, in `health.timeout` seconds and a moment to end it."""
+    """Make one check by HTTP, TCP or a command, in `health.timeout` seconds and a moment to end it.
+
+    Raises OSError if no file descriptor is left for it.
+    """
     if health.kind == "command":
         return await _command(health, run)
     target = f"{address}:{health.port}"
@@ -69,6 +72,8 @@ async def probe(health: Health, address: str, namespace: Namespace, run: RunComm
     except TimeoutError:
         return Probe(False, f"{health.kind} {target}: no answer within {health.timeout:g} s")
     except OSError as error:
+        if lacks_descriptors(error):
+            raise
         return Probe(False, f"{health.kind} {target}: {error.strerror or error}")
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import errno
 import os
 import socket
 import threading
@@ -48,6 +49,9 @@ class Namespace:
                 owned = container in file.read()
         except (FileNotFoundError, ProcessLookupError):
             owned = False
+        except OSError:
+            namespace.close()
+            raise
         if not owned:
             namespace.close()
             raise NamespaceGone(f"process {pid} does not belong to container {container[:12]} any more")
@@ -119,6 +123,11 @@ class Namespace:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+
+
+def lacks_descriptors(error: BaseException | None) -> bool:
+    """Whether the agent or its host has no file descriptor left, which says nothing of a node."""
+    return isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE)
 
 
 async def in_thread(function: Callable[..., T], *arguments: Any) -> T:

@@ -151,7 +151,10 @@ class Restorer:
 
     def _without_engine(self, name: str, error: HostUnreachable) -> None:
         """Nodes outlive their engine, so nobody knows how one is, unless it is seen to wait or to have ended."""
-        why = self._driver.stalled(name)
+        try:
+            why = self._driver.stalled(name)
+        except OSError:  # as without file descriptors, of which `error` tells
+            why = None
         self._saw(name, Seen(faults=(error.reason,)) if why is None else Seen(healthy=False, faults=(why,)))
 
     async def look(self, name: str) -> str | None:

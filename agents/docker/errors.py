@@ -11,6 +11,7 @@ from typing import Any, ParamSpec, TypeVar
 
 from agents.docker.engine import DockerError
 from agents.driver import HostUnreachable, NodeError, NodeFault
+from agents.namespace import lacks_descriptors
 from agents.network import NetworkError
 from agents.vault import SecretError
 
@@ -28,6 +29,8 @@ def for_people() -> Iterator[None]:
     except (DockerError, NetworkError, SecretError) as error:
         raise _kind(error)(str(error)) from error
     except OSError as error:
+        if lacks_descriptors(error):
+            raise HostUnreachable(f"the agent: {error.strerror}") from error
         if not error.filename:  # then only the place in the code tells what was tried
             _log.warning("%s", error, exc_info=True)
         raise NodeError(f"{error.filename or 'the host'}: {error.strerror or error}") from error
@@ -36,7 +39,7 @@ def for_people() -> Iterator[None]:
 def _kind(error: Exception) -> type[NodeError]:
     """Tell whose fault an error is. 400 is what the engine answers to a container that cannot run anywhere."""
     if not isinstance(error, DockerError):
-        return NodeError
+        return HostUnreachable if lacks_descriptors(error.__cause__) else NodeError
     return HostUnreachable if error.unreachable else NodeFault if error.status == 400 else NodeError
 
 
