@@ -396,10 +396,12 @@ class Engine:
         end = asyncio.get_running_loop().time() + self._limits.lock_wait
         while True:
             goal, planned, snapshot = await self._plan(work)
+            if work.superseded(self._view):  # to wait would cut off starts in the networks that this plan removes
+                return goal, planned, snapshot
             has_them = work.undoing and not work.outdated
             if has_them or self._commons.take(work, planned.locks, borrows=goal.is_urgent(snapshot)):
                 work.placements, work.outdated, work.overtaken = planned.placements(), False, False
-                if tell and not work.superseded(self._view):
+                if tell:
                     work.tell({
                         "kind": "plan", "index": planned.index, "changes": planned.to_json()["changes"],
                         "notes": list(planned.notes),

@@ -230,7 +230,11 @@ async def test_an_apply_that_is_taken_up_does_not_overrule_an_undo(world: World,
     await world.calls.interrupt()
     undo = asyncio.create_task(world.call("undoRollout", "undo", {"platform": "shop", "Network": {"name": "db"}}))
     await until(stands(world, "db", 1, RUNNING), "the undo")
+    await until(lambda: world.engine.locks.take(["network/shop/db"], "slow"), "somebody works on the network")
     call = asyncio.create_task(world.call("addPlatform", "two", update, atomic=whole))
+    await until(lambda: call.done() or bool(world.engine.queue()), "the call ends or waits")
+    assert call.done()
+    await world.engine.locks.release("slow")
     await decide_until(world, lambda: call.done() and undo.done())
     assert undo.result()["state"] == "done" and revisions(world) == BACK
     assert call.result()["error"]["code"] == "superseded"
