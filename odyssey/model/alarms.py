@@ -341,7 +341,8 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     phases = [node["phase"] for node in sight.nodes_of(key)]
     # It is no outage while a network wakes, and one that was asked for while an update replaces its only node.
     settled = sight.documents.get(f"rollout/{key}", {}).get("state", DONE) in (DONE, FAILED, PAUSED)
-    planned = changing and not wait.retry and not settled
+    at_once = max(1, _defined(sight, key).get("update", {}).get("maxUnavailable", 0))
+    planned = changing and not wait.retry and not settled and wanted <= at_once
     if changing and not wait.retry:
         if wait.cause in IN_WORK or ADMITTED in phases or not scale.get("min", 1):
             return

@@ -474,6 +474,8 @@ def test_a_network_that_has_lost_all_nodes_is_an_alarm_also_while_the_next_one_s
     updated = {**none, "rollout/shop/db": {"state": "running", "reason": ""}}
     gap = one(sight(documents=updated, waits=waits, held=held))
     assert gap.severity is Severity.MINOR and "0 of 1 node during its update" in gap.text
+    updated["network/shop/db"] = {**updated["network/shop/db"], "count": 3}  # no update takes all of these at once
+    assert one(sight(documents=updated, waits=waits, held=held)).severity is Severity.CRITICAL
 
 
 @pytest.mark.parametrize(("days", "words"), [(21, "21 days ahead of"), (-2, "2 days behind")])
