@@ -108,12 +108,12 @@ def _revisions(state: Snapshot, key: str) -> list[Mapping[str, Any]]:
         now = {**revision.template, "imageId": revision.image_id, "restart": revision.restart}
         now |= {f"secret {name}": version for name, version in revision.secrets.items()}
         changed = sorted(name for name in now.keys() | before.keys() if now.get(name) != before.get(name))
-        # Only its coming: later revisions lack the mark, though the address stays.
-        changed += ["service"] if revision.carries and not carried else []
+        # Only its coming: of later revisions some have the mark and some lack it, though the address stays.
+        changed += ["service"] if revision.carries and not (carried and changed) else []
         found.append({
             "revision": number, "nodes": nodes[number], "outcome": revision.outcome, "reason": revision.reason,
             "at": revision.at or None, "by": revision.by or None, "image": revision.template["image"],
             "changed": changed if before else [],
         })  # fmt: skip
-        before, carried = now, revision.carries
+        before, carried = now, carried or revision.carries
     return found

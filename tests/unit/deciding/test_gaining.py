@@ -13,7 +13,7 @@ from odyssey.model.holdings import Holdings
 from odyssey.model.state import STANDBY
 from odyssey.planning.documents import node_spec
 from odyssey.planning.goals import FinishGoal, plan
-from odyssey.planning.goals.rollouts import RevisionGoal
+from odyssey.planning.goals.rollouts import RestartGoal, RevisionGoal
 from odyssey.planning.steps import PlanRefused, WatchStep
 from odyssey.planning.watching import left_open, stands
 from odyssey.settling.revisions import is_made_from
@@ -56,6 +56,10 @@ def test_the_history_tells_when_it_came() -> None:
         world.wish(apply_platform(document))
         cluster.settle()
     assert [one["changed"] for one in _revisions(world.state, "shop/app")] == [[], ["service"], ["environment"]]
+    for goal in (RevisionGoal("shop", "app", 2), RestartGoal("shop", "app", 1)):
+        world.reach(goal)
+        cluster.settle()
+    assert _revisions(world.state, "shop/app")[-1]["changed"] == ["environment", "restart"]
 
 
 def test_it_does_not_come_after_an_undo() -> None:
