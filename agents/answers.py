@@ -146,13 +146,16 @@ class Answers:
         """Tell which of all that nodes may need is here."""
         wanted = params["images"]  # asked together, the engine is asked once for each
         images, declared = await asyncio.gather(self._driver.images(wanted), self._driver.declared(wanted))
+        expected = await self._driver.expected_volumes()  # first, or one that is made meanwhile would seem lost
+        volumes = await self._driver.volumes()
         return {
             "images": images,
             "secrets": await self._driver.secrets(params["secrets"]),
             "versions": await asyncio.to_thread(self._vault.versions),
             "unhealthy": self._table.unhealthy(),
             "declared": declared,
-            "volumes": {name: asdict(facts) for name, facts in (await self._driver.volumes()).items()},
+            "volumes": {name: asdict(facts) for name, facts in volumes.items()},
+            "lost": sorted(name for name in expected if name not in volumes),
             **self._exchange(),
         }
 

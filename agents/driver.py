@@ -188,6 +188,10 @@ class HostDriver(ABC):
         """Return the volumes of all nodes that are or were here, by name."""
 
     @abstractmethod
+    async def expected_volumes(self) -> Collection[str]:
+        """Return the own volumes that nodes had last, also those that went otherwise than by `erase`."""
+
+    @abstractmethod
     async def volume_users(self) -> Mapping[str, str]:
         """Return for each volume that is in use the container that has it."""
 

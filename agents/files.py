@@ -12,7 +12,7 @@ import contextlib
 import json
 import os
 import shutil
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -32,6 +32,7 @@ _CONTAINERS = "containers.json"
 _FILES = "files"
 _UNAWARE = "unaware"
 _DEFAULT_MODE = "0444"  # of configuration files, as Docker's configs have it
+_EXPECTED = ".expected."  # before the name of a volume; hidden, so that no agent reads it as a note
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +177,7 @@ class VolumeNotes:
     """One file for each volume below `root`: the network (``shop/db``) whose data it holds. Raises OSError.
 
     Docker labels a volume when it makes it and never again. So labels tell nothing of one that somebody brought back;
-    people may write such a note too.
+    people may write such a note too. An empty file beside the note marks a volume that its node had last.
     """
 
     def __init__(self, root: Path) -> None:
@@ -203,6 +204,23 @@ class VolumeNotes:
     def remove(self, volume: str) -> None:
         """Forget a volume."""
         self.path(volume).unlink(missing_ok=True)
+        self.path(_EXPECTED + volume).unlink(missing_ok=True)
+
+    def expect(self, node: str, volumes: Collection[str]) -> None:
+        """Mark just these volumes of a node: one that its document has dropped may go by any means."""
+        with contextlib.suppress(OSError):  # a full disk must not fail a repair; the next one marks them
+            marked = {name for name in self._marked() if name.rpartition("-")[0] == node}
+            for name in marked.difference(volumes):
+                self.path(_EXPECTED + name).unlink(missing_ok=True)
+            for name in set(volumes) - marked:
+                self.path(_EXPECTED + name).touch()
+
+    def expected(self) -> set[str]:
+        """Return the marked volumes. An agent of 0.1.1 that erases one removes only its note."""
+        return {name for name in self._marked() if self.path(name).exists()}
+
+    def _marked(self) -> list[str]:
+        return [path.name.removeprefix(_EXPECTED) for path in self._root.glob(f"{_EXPECTED}*")]
 
 
 def _standing(path: Path) -> Mapping[str, Any] | None:

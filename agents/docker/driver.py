@@ -350,6 +350,10 @@ class DockerDriver(HostDriver):
         return await self._volumes.all()
 
     @as_node_errors
+    async def expected_volumes(self) -> Collection[str]:
+        return await self._volumes.expected()
+
+    @as_node_errors
     async def volume_users(self) -> Mapping[str, str]:
         return await self._volumes.users()
 
@@ -427,8 +431,7 @@ class DockerDriver(HostDriver):
 
     @as_node_errors
     async def logs(self, node: str, tail: int) -> str:
-        workload = await self._workload(node)
-        if workload is None:
+        if (workload := await self._workload(node)) is None:
             raise NodeError(f"node {node} is not on this host")
         return await self._engine.logs(workload, tail)
 
@@ -455,10 +458,7 @@ class DockerDriver(HostDriver):
 
     @as_node_errors
     async def secrets(self, names: Sequence[str]) -> Mapping[str, str | None]:
-        def look() -> dict[str, str | None]:
-            return {name: self._secrets.reason(*name.split("/", 1)) for name in names}
-
-        return await asyncio.to_thread(look)
+        return await asyncio.to_thread(lambda: {name: self._secrets.reason(*name.split("/", 1)) for name in names})
 
     @as_node_errors
     async def nics(self) -> Mapping[str, Any]:

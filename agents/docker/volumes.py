@@ -122,12 +122,19 @@ class Volumes:
         for name in volumes:
             if name not in remote and not is_nameless(name):
                 await in_thread(self._notes.write, [name], spec.owner_of(name))
+        if own := [volume.name for volume in spec.local_volumes if not volume.shared]:
+            await in_thread(self._notes.expect, spec.node, own)
+
+    async def expected(self) -> Collection[str]:
+        """Return the volumes that nodes had last and that were not erased, whether Docker has them or not."""
+        return await in_thread(self._notes.expected)
 
     async def adopt(self, name: str) -> None:
         """Note that a copy holds the data of its node."""
         facts = (await self.all()).get(name)
         if facts is not None and facts.network is not None:
             await in_thread(self._notes.write, [name], facts.network)
+            await in_thread(self._notes.expect, facts.node, await self.names(facts.node))
 
     async def release(self, name: str) -> list[Listed]:
         """Remove what an earlier copy left on a volume, as when the engine died; returns all others that have it."""

@@ -76,7 +76,8 @@ class Holdings:
     `secrets` tell why a node there cannot have one, None where it can; `versions` are those of secrets that somebody
     has set, None where an agent is too old to know any. `unhealthy` are nodes that did not pass their health check when
     the agent looked last, and why. `volumes` are None where an agent does not tell them. `exchange` is where its agent
-    listens for others (ADDRESS:PORT), None where it hands nothing over.
+    listens for others (ADDRESS:PORT), None where it hands nothing over. `lost` are volumes that their nodes had last,
+    and that went otherwise than by `volume rm`.
     """
 
     images: Mapping[str, str] = field(default_factory=dict)
@@ -86,6 +87,7 @@ class Holdings:
     unhealthy: Mapping[str, str] = field(default_factory=dict)
     versions: Mapping[str, Sequence[str]] | None = None
     exchange: str | None = None
+    lost: frozenset[str] = frozenset()
 
     def __or__(self, later: Holdings) -> Holdings:
         return replace(
@@ -109,6 +111,7 @@ class Holdings:
             unhealthy=answer.get("unhealthy", {}),
             exchange=answer.get("exchange"),
             versions=answer.get("versions"),
+            lost=frozenset(answer.get("lost", ())),
         )
 
 

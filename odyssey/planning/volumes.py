@@ -116,18 +116,27 @@ def _left_by(snapshot: Snapshot, node: str, names: Collection[str] | None = None
 def find_home(network: Network, node: str, snapshot: Snapshot, *, may_be_new: bool) -> str | None:
     """The host on which a node finds its volumes; None if it begins with new ones, or needs none.
 
-    Raises PlanRefused if it had some and would find none of them, unless they `may_be_new`. Where a volume came to the
-    document since, that one begins empty.
+    Raises PlanRefused if it had some and would find none of them, or if one is lost, unless they `may_be_new`: then it
+    stays with those that are left. Where a volume came to the document since, that one begins empty.
     """
     if not network.own_paths:
         return None
-    names = network.volumes(node).values()
+    names: Collection[str] = network.volumes(node).values()
     home, reason = locate(network.key, node, names, snapshot)
+    if reason is None and not may_be_new and (gone := lost(snapshot, home, names)):
+        names = [f"{name} ({path})" for path, name in network.volumes(node).items() if name in gone]
+        reason = Wait(f"on {home}, which does not have it any more (its other volumes stay)", Cause.VOLUME_GONE)
     if reason is None or may_be_new:
         return home if reason is None else None
     expected = f"the volume of {node} within reach; --new-volume lets it begin with an empty one"
     part = ("stateful", "volume") if network.first_path is not None else ("volumes",)
     raise PlanRefused(lack(reason.cause, network_path(network.name, *part), f"{listed(names)} {reason.text}", expected))
+
+
+def lost(snapshot: Snapshot, host: str | None, names: Iterable[str]) -> list[str]:
+    """Those of these volumes that a host misses. Only its agent can tell them from ones that the node never had."""
+    held = snapshot.holdings.get(host or "")
+    return sorted(held.lost.intersection(names)) if held is not None else []
 
 
 def locate(key: str, node: str, names: Collection[str], snapshot: Snapshot) -> tuple[str | None, Wait | None]:

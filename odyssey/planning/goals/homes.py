@@ -7,7 +7,7 @@ deciding loop brings the node back to them. Afterwards they stay until somebody 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -32,7 +32,7 @@ from odyssey.planning.operations import ADD, Draft, listed
 from odyssey.planning.placement import Allocator
 from odyssey.planning.sharing import shared_home, sharers
 from odyssey.planning.steps import CopyStep, PlanRefused
-from odyssey.planning.volumes import locate, other_owner, present_name, sharing
+from odyssey.planning.volumes import locate, lost, other_owner, present_name, sharing
 
 _NODE = "$.data[0].System.Network.Node"
 
@@ -156,7 +156,7 @@ def _arrive(builder: Builder, host: str, volumes: Mapping[str, Volume]) -> None:
     builder.now = replace(now, holdings={**now.holdings, host: there})
 
 
-def _volumes(now: Snapshot, key: str, node: str, names: Iterable[str], source: str) -> dict[str, Volume]:
+def _volumes(now: Snapshot, key: str, node: str, names: Collection[str], source: str) -> dict[str, Volume]:
     """All that the node has on its host, also what its image declares. Raises PlanRefused."""
     told = now.volumes_of(source)
     volumes = {
@@ -172,6 +172,8 @@ def _volumes(now: Snapshot, key: str, node: str, names: Iterable[str], source: s
         why = f"was lost, and {node} has not ended there yet"
     elif not volumes.keys() & set(names):
         why = "does not have them any more"
+    elif gone := lost(now, source, names):  # the new host would not know that one is missing
+        why = f"does not have {listed(gone)} any more: put that back, or first start the node with --new-volume"
     else:
         return volumes
     raise PlanRefused(fault(f"{_NODE}.name", node, f"its volumes within reach; {source} {why}"))

@@ -15,7 +15,7 @@ from odyssey.planning.continuity import may_need
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.operations import ERASE, Draft, listed
 from odyssey.planning.steps import PlanRefused
-from odyssey.planning.volumes import At, is_awaited, known_volumes, present_name, sharing
+from odyssey.planning.volumes import At, is_awaited, is_old, known_volumes, present_name, sharing
 from schemas import Fault
 
 PATH = "$.data[0].System.Volume.name"
@@ -36,6 +36,7 @@ class NoVolumesGoal(Goal):
         if faults := by_path(_objections(builder.now, volumes)):
             raise PlanRefused(*faults)
         if volumes:
+            builder.notes += _parted(builder.now, volumes)
             _append(builder, volumes)
         nodes = {volume.node for volume in volumes.values()}
         users = (
@@ -66,6 +67,17 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
             way = "remove its network, or its thresholds," if network is not None and network.wakes else "scale it away"
             expected = f"a volume that no node uses: {volume.node} waits to come back to it; {way} first"
             yield fault(PATH, f"{host}/{name}", expected)
+
+
+def _parted(now: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[str]:
+    """Where a node keeps a part of its data. Only people know whether what goes is a cache or a database's log."""
+    staying = known_volumes(now).keys() - volumes.keys()
+    for (host, name), volume in volumes.items():
+        network = now.network(volume.network or "")
+        paths = {one: path for path, one in network.volumes(volume.node).items()} if network is not None else {}
+        kept = [path for one, path in paths.items() if (host, one) in staying]
+        if name in paths and kept and not is_old(now, host, volume):
+            yield f"{volume.node} will start with an empty {paths[name]} beside its old data in {listed(kept)}"
 
 
 def _emptied(now: Snapshot, volumes: Mapping[At, Volume]) -> set[tuple[str, str]]:

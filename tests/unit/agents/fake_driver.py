@@ -52,6 +52,7 @@ class FakeDriver(HostDriver):
         self.probes = 0
         self.kept: set[str] = set()
         self.standing_volumes: dict[str, VolumeFacts] = {}
+        self.lost_volumes: set[str] = set()
         self.spared: list[frozenset[str]] = []
         self.phases: dict[str, Phase] = {}
         self.avoided: list[tuple[str, ...]] = []
@@ -150,6 +151,9 @@ class FakeDriver(HostDriver):
 
     async def volumes(self) -> Mapping[str, VolumeFacts]:
         return dict(self.standing_volumes)
+
+    async def expected_volumes(self) -> Collection[str]:
+        return {*self.standing_volumes, *self.lost_volumes}
 
     async def volume_users(self) -> Mapping[str, str]:
         return {name: facts.node for name, facts in self.standing_volumes.items() if facts.node in self.standing}

@@ -320,10 +320,11 @@ async def test_calls(stage: Stage) -> None:
     call = stage.participant.call
     assert await call("connections", {"nodes": ["a-b-1"]}, ignore) == {"a-b-1": {"inbound": 2, "outbound": 1}}
     assert await call("images", {"references": ["x:1"]}, ignore) == {"x:1": None}
+    stage.driver.lost_volumes.add("shop-db-1-data")
     wanted = {"images": ["x:1"], "secrets": ["shop/token"]}
     assert await call("holdings", wanted, ignore) == {
         "images": {"x:1": None}, "secrets": {"shop/token": "secret is missing"}, "unhealthy": {},
-        "declared": {"x:1": ("/var/lib/data",)}, "volumes": {}, "versions": {},
+        "declared": {"x:1": ("/var/lib/data",)}, "volumes": {}, "versions": {}, "lost": ["shop-db-1-data"],
     }  # fmt: skip
     for method, params, path in (
         ("connections", {}, "$.nodes"),

@@ -79,3 +79,21 @@ async def test_a_volume_that_takes_long_comes_last_the_next_time(
     assert await shelf.sizes() == {}
     assert await shelf.sizes() == {"a": 1, "b": 1} and begun == ["big", "a", "b"]
     assert await shelf.sizes() == {"a": 1, "b": 1} and begun == ["big", "a", "b"], "it is believed for a while"
+
+
+async def test_the_own_volumes_that_a_node_had_last_are_expected_until_they_are_erased(tmp_path: Path) -> None:
+    notes = VolumeNotes(tmp_path)
+    shelf = Volumes(Shelf(tmp_path), OWNER, notes)
+
+    async def run(node: str, *ends: str) -> None:
+        has = [SimpleNamespace(name=f"{node}-{end}", shared=end == "shared", nfs=None) for end in ends]
+        spec: Any = SimpleNamespace(node=node, volumes=has, local_volumes=has, owner_of=lambda _: "a/b")
+        await shelf.keep(spec, [one.name for one in has])
+
+    await run("a-b-1-c-1", "data")
+    await run("a-b-1", "data", "dropped")
+    await run("a-b-1", "data", "wal", "shared")
+    assert await shelf.expected() == {"a-b-1-c-1-data", "a-b-1-data", "a-b-1-wal"}
+    notes.remove("a-b-1-wal")
+    notes.path("a-b-1-data").unlink()  # as 0.1.1 erases
+    assert await shelf.expected() == {"a-b-1-c-1-data"}
