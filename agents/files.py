@@ -182,6 +182,7 @@ class VolumeNotes:
 
     def __init__(self, root: Path) -> None:
         self._root = root
+        self._last: dict[str, set[str]] = {}  # by node, what `expect` has marked
         root.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def path(self, volume: str) -> Path:
@@ -209,11 +210,15 @@ class VolumeNotes:
     def expect(self, node: str, volumes: Collection[str]) -> None:
         """Mark just these volumes of a node: one that its document has dropped may go by any means."""
         with contextlib.suppress(OSError):  # a full disk must not fail a repair; the next one marks them
+            if self._last.get(node) == set(volumes) and all(self.path(_EXPECTED + one).exists() for one in volumes):
+                return  # each look at each node comes here, and the folder has the files of all
+            self._last.pop(node, None)
             marked = {name for name in self._marked() if name.rpartition("-")[0] == node}
             for name in marked.difference(volumes):
                 self.path(_EXPECTED + name).unlink(missing_ok=True)
             for name in set(volumes) - marked:
                 self.path(_EXPECTED + name).touch()
+            self._last[node] = set(volumes)
 
     def expected(self) -> set[str]:
         """Return the marked volumes. An agent of 0.1.1 that erases one removes only its note."""

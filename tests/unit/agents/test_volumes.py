@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -14,6 +15,7 @@ from agents.docker import volumes
 from agents.docker.containers import CLUSTER, HOST, NETWORK, VOLUME, Owner
 from agents.docker.engine import DockerEngine
 from agents.docker.volumes import Volumes, only_network, volume_facts
+from agents.driver import VolumeFacts
 from agents.files import VolumeNotes
 
 OWNER = Owner("lab", "h1")
@@ -97,3 +99,24 @@ async def test_the_own_volumes_that_a_node_had_last_are_expected_until_they_are_
     notes.remove("a-b-1-wal")
     notes.path("a-b-1-data").unlink()  # as 0.1.1 erases
     assert await shelf.expected() == {"a-b-1-c-1-data"}
+
+
+def test_a_look_at_one_node_does_not_read_the_marks_of_all(tmp_path: Path) -> None:
+    notes = VolumeNotes(tmp_path)
+    for _ in range(2):  # the second time after `volume rm`
+        notes.remove("a-b-1-data")
+        notes.write(["a-b-1-data"], "a/b")
+        notes.expect("a-b-1", ["a-b-1-data"])
+        assert notes.expected() == {"a-b-1-data"}
+    with patch.object(Path, "glob", side_effect=AssertionError):
+        notes.expect("a-b-1", ["a-b-1-data"])
+
+
+async def test_copies_take_the_place_of_what_a_node_has_lost_here_before(tmp_path: Path) -> None:
+    notes = VolumeNotes(tmp_path)
+    notes.write(["a-b-1-wal"], "a/b")
+    notes.expect("a-b-1", ["a-b-1-wal"])
+    shelf = Volumes(Shelf(tmp_path), OWNER, notes)
+    with patch.object(shelf, "all", return_value={"a-b-1-data": VolumeFacts("a-b-1", "a/b")}):
+        await shelf.adopt("a-b-1-data")
+    assert await shelf.expected() == {"a-b-1-data"}
