@@ -23,8 +23,13 @@ _STAGE = re.compile(r"(?:--\S+\s+)*(\S+)(?:\s+AS\s+(\S+))?", re.IGNORECASE)
 _ASSIGNED = re.compile(r"(\w+)(?:=|\s+)\"?([^\s\"]*)")
 _VARIABLE = re.compile(r"\$\{?(\w+)(?![\w:+-])")
 _PATH = re.compile(r'"([^"]*)"|([^\s"]+)')
-_NO_CODE = re.compile(r"--.*|.*\.(conf|cfg|cnf|ini|toml|ya?ml|json|xml|properties|txt|csv|sql|db|sqlite3?)")
-"""Options of COPY, and files of settings or first data."""
+_NO_CODE = re.compile(
+    r"--.*|(.*/)?(conf|config|certs|[\w-]*data|\.\w+rc)/?"
+    r"|.*\.(conf|cfg|cnf|ini|toml|ya?ml|json|xml|properties|env|pub|pem|crt|key|txt|md|csv|sql|db|sqlite3?|png|jpe?g)"
+    r"(\.(gz|template|example))?",
+    re.IGNORECASE,
+)
+"""Options of COPY, and files and folders of settings, keys or first data."""
 _OWN = re.compile(r"(?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1?\]|://\+):(\d{2,5})(?!\d)")
 _LABEL = re.compile(r"loadbalancer\.server\.port=(\d+)")
 _OPTIONAL = ("22/tcp", "443/tcp", "8443/tcp", "2345/tcp", "5005/tcp", "5678/tcp", "5858/tcp", "9229/tcp")
@@ -215,7 +220,9 @@ def _paths(text: str) -> list[str]:
 def _copied(text: str, workdir: str) -> list[str]:
     """Where a COPY or ADD puts its files, unless none of them can be a program."""
     words = [quoted or plain for quoted, plain in _PATH.findall(text) if plain not in ("[", ",", "]")]
-    return [] if all(map(_NO_CODE.fullmatch, words[:-1])) else [posixpath.normpath(posixpath.join(workdir, words[-1]))]
+    if all(map(_NO_CODE.fullmatch, words[:-1])) or _NO_CODE.fullmatch(words[-1]):
+        return []
+    return [posixpath.normpath(posixpath.join(workdir, words[-1]))]
 
 
 def _exposed(ports: list[str]) -> list[str]:

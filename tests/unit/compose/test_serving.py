@@ -452,6 +452,8 @@ def test_a_port_that_moves_is_told_once_for_tcp_and_udp() -> None:
         ("ENV D=$HOME/a\nVOLUME $D ${HOME}/b /c/$USER", []),
         ("VOLUME /tmp /var/log/nginx /runner", ["/runner"]),
         ("VOLUME /a\nFROM y", []),
+        ("COPY id.pub .bashrc ca.crt README.md logo.PNG a.sql.gz a.conf.template config/ /a/\nVOLUME /a", ["/a"]),
+        ("COPY settings /a/b.yml\nCOPY --from=b /empty /app_data\nVOLUME /a /app_data", ["/a", "/app_data"]),
         ("VOLUME /a\nFROM first", ["/a"]),
         ("VOLUME /a \\\r\n /b", ["/a", "/b"]),
         ("ARG MIRROR\nARG BASE=${MIRROR}postgres:16\nFROM $BASE", ["/var/lib/postgresql/data"]),
