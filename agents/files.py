@@ -206,6 +206,7 @@ class VolumeNotes:
         """Forget a volume."""
         self.path(volume).unlink(missing_ok=True)
         self.path(_EXPECTED + volume).unlink(missing_ok=True)
+        self._last.pop(volume.rpartition("-")[0], None)
 
     def expect(self, node: str, volumes: Collection[str]) -> None:
         """Mark just these volumes of a node: one that its document has dropped may go by any means."""

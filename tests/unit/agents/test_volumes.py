@@ -110,6 +110,8 @@ def test_a_look_at_one_node_does_not_read_the_marks_of_all(tmp_path: Path) -> No
         assert notes.expected() == {"a-b-1-data"}
     with patch.object(Path, "glob", side_effect=AssertionError):
         notes.expect("a-b-1", ["a-b-1-data"])
+    notes.remove("a-b-1-data")
+    assert not notes._last, "or the agent grows with each node that it ever had"
 
 
 async def test_copies_take_the_place_of_what_a_node_has_lost_here_before(tmp_path: Path) -> None:
