@@ -26,7 +26,7 @@ SETTLE_SECONDS = 1.0  # after a container ended: the engine's own restart comes 
 
 Publish = Callable[[str, Mapping[str, Any]], None]
 
-OOM_NEAR = 5.0  # seconds before the end of a node within which a lack of memory is its reason
+OOM_NEAR = 5.0  # seconds around the end of a node within which a lack of memory is its reason
 OOM_QUIET = 60.0  # seconds between two events about the memory of one node
 GRAVE_SECONDS = 120.0  # for which `status` tells of an end or a lack of memory; the rate does not take their place
 
@@ -199,38 +199,44 @@ class Restorer:
 
     async def follow(self) -> None:
         """Follow the host's events for ever; run it as a task."""
-        died: set[str] = set()
+        died: dict[str, int] = {}  # the exit codes of programs that have not started again
         async with contextlib.aclosing(self._driver.events()) as events:
             async for event in events:
                 if event.kind == "lost-sight":
                     self.wake()
                 elif event.kind == "out-of-memory":
-                    await self._ran_out(event.node)
+                    await self._ran_out(event.node, died.get(event.node))
                 elif self._table.wanted(event.node) is not None:
                     await self._happened(event, died)
 
-    async def _ran_out(self, node: str) -> None:
-        """The kernel killed a process of a node, which need not end by it; also of one that is still being started."""
-        self._table.befell(node, Mishap.now(OUT_OF_MEMORY, out_of_memory=True))
-        now = asyncio.get_running_loop().time()
+    async def _ran_out(self, node: str, exit_code: int | None) -> None:
+        """The kernel killed a process of a node, which need not end by it; also of one that is still being started.
+
+        containerd may tell that only after the end that it caused, or never (its issue 8893).
+        """
+        last, now = self._table.mishap(node), asyncio.get_running_loop().time()
+        if exit_code is not None and last is not None and last.ended and now - last.moment < OOM_NEAR:
+            self._table.explain(node, how_ended(exit_code, out_of_memory=True))
+        else:
+            self._table.befell(node, Mishap.now(OUT_OF_MEMORY, out_of_memory=True))
         if self._table.wanted(node) is not None and now >= self._quiet.get(node, now):
             self._quiet[node] = now + OOM_QUIET
             _log.warning("node %s ran %s", node, OUT_OF_MEMORY)
             self._publish("node.oom", {"node": node, "host": self._host})
 
-    async def _happened(self, event: NodeEvent, died: set[str]) -> None:
+    async def _happened(self, event: NodeEvent, died: dict[str, int]) -> None:
         data = {"node": event.node, "host": self._host}
         if event.kind == "died":
             self.wake(event.node)
             if not event.sandbox:
-                died.add(event.node)
+                died[event.node] = event.exit_code
                 reason = how_ended(event.exit_code, out_of_memory=self._just_ran_out(event.node))
                 self._table.befell(event.node, Mishap.now(reason, ended=True))
                 _log.warning("node %s ended with %s", event.node, reason)
                 self._publish("node.died", {**data, "exitCode": event.exit_code, "reason": reason})
         elif not event.sandbox and event.node in died:
             self._table.knows_nothing(event.node)
-            died.discard(event.node)
+            del died[event.node]
             self._publish("node.restarted", data)
 
     def _just_ran_out(self, node: str) -> bool:

@@ -149,6 +149,10 @@ class NodeTable:
             self.knows_nothing(name)
             self._deaths.setdefault(name, deque(maxlen=DEATHS_KEPT)).append(mishap.moment)
 
+    def explain(self, name: str, reason: str) -> None:
+        """Give the last mishap of a node the reason that was learned afterwards."""
+        self._mishaps[name] = replace(self._mishaps[name], reason=reason)
+
     def taken(self, spec: NodeSpec) -> None:
         """Note that the program of a node, while it runs, knows its neighbours as they are in `spec`."""
         self._taken[spec.node] = int(spec.neighbours["revision"])

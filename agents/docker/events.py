@@ -76,12 +76,13 @@ class EventStream:
         while not self._stopped.is_set():
             try:
                 stream = self._open(last)
+                replayed = last  # only those are left out: the engine does not send in the order of its stamps
                 pause = RECONNECT_MIN
                 loop.call_soon_threadsafe(self._put, _LOST_SIGHT)
                 try:
                     for event in stream:
                         stamp = int(event.get("timeNano", 0))
-                        if stamp > last and (parsed := parse(event)) is not None:
+                        if stamp > replayed and (parsed := parse(event)) is not None:
                             loop.call_soon_threadsafe(self._put, parsed)
                         last = max(last, stamp)
                 finally:  # the engine may have gone: an update has to know before it takes a neighbour away

@@ -6,7 +6,7 @@ import dataclasses
 import resource
 import socket
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, aclosing
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, MagicMock, Mock
@@ -15,7 +15,7 @@ import pytest
 
 from agents.docker.containers import Container, Listed, Owner, Paths, Policy, is_init, sandbox_config, workload_config
 from agents.docker.engine import CommandResult, DockerEngine, DockerError, _execute, demultiplexed
-from agents.docker.events import parse
+from agents.docker.events import EventStream, parse
 from agents.docker.image import ImageError, archive, is_static
 from agents.docker.node import NodeContainers
 from agents.docker.volumes import declared_volumes
@@ -177,6 +177,19 @@ def test_events() -> None:
     assert parse(event("die", "odyssey-pool-1", pool)) is None
     assert parse(event("exec_die", "a-b-1", node)) is None
     assert parse({"Action": "die"}) is None
+
+
+async def test_events_out_of_order_are_told_and_replayed_ones_are_not() -> None:
+    labels = OWNER.labels("workload", "a-b-1", "t1")
+    died = [event("die", "a-b-1", labels, exitCode=str(stamp)) | {"timeNano": stamp} for stamp in (2, 1, 2, 3)]
+    streams = iter([died[:2], died[2:]])
+    engine = MagicMock()
+    engine.new_client().events().__iter__.side_effect = lambda: iter(next(streams, []))
+    codes: list[int] = []
+    async with asyncio.timeout(PATIENCE), aclosing(EventStream(engine, OWNER).events()) as events:
+        while 3 not in codes:
+            codes.append((await anext(events)).exit_code)
+    assert [code for code in codes if code] == [2, 1, 3]
 
 
 def test_the_attach_stream_is_demultiplexed() -> None:

@@ -164,6 +164,23 @@ async def test_a_lack_of_memory_is_told_once_in_a_while_and_named_as_the_reason(
     assert seen["lastMishap"]["deaths"] == 1
 
 
+@pytest.mark.parametrize("restarted", [False, True])
+async def test_a_lack_of_memory_that_is_told_late_explains_the_end(stage: Stage, restarted: bool) -> None:
+    await stage.add("t1")
+    following = asyncio.create_task(stage.participant.restorer.follow())
+    stage.driver.queue.put_nowait(NodeEvent("died", "shop-app-3", False, 137))
+    if restarted:
+        stage.driver.queue.put_nowait(NodeEvent("started", "shop-app-3"))
+    stage.driver.queue.put_nowait(NodeEvent("out-of-memory", "shop-app-3"))
+    async with asyncio.timeout(PATIENCE):
+        while not any(topic == "node.oom" for topic, _ in stage.events):
+            await asyncio.sleep(0.001)
+    following.cancel()
+    last = (await stage.participant.observe())["nodes"]["shop-app-3"]["lastMishap"]
+    assert last["reason"] == (OUT_OF_MEMORY if restarted else f"exit code 137, {OUT_OF_MEMORY}")
+    assert (last["ended"], last["deaths"]) == (not restarted, 1)
+
+
 async def test_a_node_that_had_to_be_killed_is_told(stage: Stage) -> None:
     for number, more in enumerate(({"stopGrace": 60}, {})):
         node = f"shop-app-{number}"
