@@ -13,6 +13,7 @@ from controller.answers.queries import Queries
 from controller.cables.discovery import Discovery
 from controller.compile.compiler import Compilation, OpenPorts, new_notes, spare_refusals
 from controller.compile.ledger import Ledger, OpenTransaction
+from controller.compile.owners import owner_refusals
 from controller.intent.fabric import IntentRefused
 from controller.switches.channel import ChannelError
 from controller.switches.sharing import Sharing
@@ -101,7 +102,8 @@ class ControllerParticipant(Participant):
         after, outcome = self._ledger.prepared(one, ports)
         decides = self._tenure.leads() and not tx.operation.get("catchUp")
         beside = [compiled for _, compiled in after.compiled] if len(after.open) > 1 else []
-        if decides and (refusals := spare_refusals(self._ledger.compilation, outcome, ports, beside)):
+        now = self._ledger.compilation
+        if decides and (refusals := spare_refusals(now, outcome, ports, beside) + owner_refusals(now, outcome, beside)):
             raise IntentRefused(refusals)
         return after, outcome
 

@@ -23,6 +23,7 @@ from controller.compile.compiler import (
     with_changes,
 )
 from controller.compile.ledger import Ledger
+from controller.compile.owners import owner_refusals
 from controller.entries.flows import COOKIE_OWNER_MASK
 from controller.intent.fabric import IntentRefused, SwitchPort
 from controller.probe.probes import Probes, Progress
@@ -184,7 +185,7 @@ class Queries:
             notes.setdefault(one.subject, []).append(one.reason)
         ports = self._switches.guarded()
         full = capacity_refusals(now, [after], ports=ports) or spare_refusals(now, after, ports)
-        refusals = [_refusal(one) for one in (*full, *new)]
+        refusals = [_refusal(one) for one in (*full, *new, *owner_refusals(now, after))]
         return {"switches": report, "refusals": refusals, "notes": notes}
 
     async def flows(self, switch: str, owner: str | None) -> dict[str, Any]:
