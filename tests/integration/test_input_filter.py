@@ -53,10 +53,10 @@ async def test_only_an_error_that_quotes_tcp_arrives(node: Namespace, address: s
     for _ in range(2):  # as after a restart of the agent
         await Network("test").filter_input(node)
     assert (await node.run(first)).endswith(too_big(address, socket.IPPROTO_TCP)[4:])
-    assert (await run_program(["nft", "list", "ruleset"], None, node)).count("drop") == 5
+    assert (await run_program(["nft", "list", "ruleset"], None, node)).count("drop") == 6
 
 
-async def test_no_datagram_of_ipv6_poses_as_one_of_ipv4_or_of_the_link(node: Namespace) -> None:
+async def test_no_datagram_of_ipv6_poses_as_one_of_ipv4_of_the_node_or_of_the_link(node: Namespace) -> None:
     def first() -> str:
         with (
             socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as server,
@@ -64,7 +64,7 @@ async def test_no_datagram_of_ipv6_poses_as_one_of_ipv4_or_of_the_link(node: Nam
         ):
             server.bind(("::", 53))
             server.settimeout(30)
-            for source in ("::ffff:127.0.0.1", "fe80::5", "ff02::1", "2001:db8::1"):
+            for source in ("::ffff:127.0.0.1", "::", "fe80::5", "ff02::1", "2001:db8::1"):
                 ends, udp = ip_address(source).packed + ip_address("::1").packed, struct.pack("!HHH", 9, 53, 8)
                 checksum = -(int.from_bytes(ends + udp) + 8 + socket.IPPROTO_UDP) % 0xFFFF
                 header = struct.pack("!IHBB", 6 << 28, 8, socket.IPPROTO_UDP, 64)
