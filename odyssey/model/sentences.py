@@ -98,6 +98,8 @@ def told(event: Event) -> dict[str, Any]:
         text = _SENTENCES[event.topic].format_map(words) + because(in_short(str(data.get("reason") or "")))
     except (KeyError, TypeError):
         text = f"{event.topic}{because(' '.join(f'{key}={value}' for key, value in words.items()))}"
+    if event.topic.startswith("participant.") and event.publisher:  # only the certificate tells which one it is
+        text = f"{event.publisher}: {text}"
     names = {key: str(data[key]) for key in ("node", "tx") if _NAME.fullmatch(str(data.get(key, "")))}
     return {"index": event.index, "time": event.time, "topic": event.topic, "text": clean(shortened(text)), **names}
 

@@ -122,6 +122,11 @@ def test_loaded_images_and_slow_decisions_are_told_in_words() -> None:
     assert "no decision yet" in told(event("participant.in_doubt", tx="c.1", seconds=60))["text"]
 
 
+def test_what_a_participant_tells_of_itself_names_it() -> None:
+    doubt = Event(1, "", "participant.in_doubt", {"tx": "c.1", "seconds": 60}, "names/names")
+    assert told(doubt)["text"].startswith("names/names: c.1 ")
+
+
 def test_a_search_takes_whole_numbers_and_routine_is_no_news() -> None:
     one = told(event("node.admitted", node="shop-app-12", host="h2", tx="ctl-1.2"))
     assert contains(one, "node. H2 shop-app") and contains(one, "ctl-1") and not contains(one, "shop-app-1")
