@@ -29,6 +29,7 @@ from odyssey.state.shared.database import AUDIT_ROWS, BULK, EMPTIED, AwayError, 
 from odyssey.state.store import TlsServer
 
 _HEAD = {"_id": "head"}
+_BY_ID = "_id_"  # the index that every collection has; a server with `notablescan` refuses a query that uses none
 _UNAUTHORIZED, _AUTHENTICATION_FAILED = 13, 18  # of MongoDB's error codes
 _STALE = "primary marked stale"  # pymongo has no code for it
 _NO_PRIMARY = "No replica set members match selector"
@@ -179,14 +180,15 @@ class MongoDB(Database):
                 {**position._asdict(), "left": len(parts) - number, "parts": len(parts), "body": part}
                 for number, part in enumerate(parts, 1)
             )
-            await self._snapshots.delete_many({"n": {"$lt": position.n}})
+            await self._snapshots.delete_many({"n": {"$lt": position.n}}, hint=_BY_ID)
             await self._entries.delete_many({"_id": {"$lt": kept}})
 
     async def load(self) -> tuple[Position, bytes] | None:
         async with self._request(BULK):
-            if (last := await self._snapshots.find_one({"left": 0}, {"body": False}, sort=[("n", -1)])) is None:
+            last = await self._snapshots.find_one({"left": 0}, {"body": False}, sort=[("n", -1)], hint=_BY_ID)
+            if last is None:
                 return None
-            parts = {part["left"]: part["body"] async for part in self._snapshots.find({"id": last["id"]})}
+            parts = {part["left"]: part["body"] async for part in self._snapshots.find({"id": last["id"]}, hint=_BY_ID)}
         if len(parts) != last["parts"]:
             raise AwayError(f"MongoDB: parts of snapshot {last['n']} are missing; a newer one may have replaced it")
         return Position(last["n"], last["id"]), b"".join(parts[left] for left in sorted(parts, reverse=True))
