@@ -8,6 +8,7 @@ copy first.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import re
 import zlib
@@ -37,6 +38,7 @@ _TIMEOUTS = re.compile(r" \(configured timeouts: [^)]*\)")  # told for each serv
 _TLS_FILES = ("tlscafile", "tlscertificatekeyfile", "tlscrlfile")  # options of a URL, in any case
 _PLAIN = re.compile(r"[?&;](tls|ssl)=false")
 _PART = 4_000_000  # bytes of a snapshot in one document
+_KNOCK_SECONDS = 1.5  # for a server to take a connection; `doctor` waits 3 s for all risks
 _LARGEST = 16_000_000  # a document may have 16 MiB
 
 
@@ -155,13 +157,19 @@ class MongoDB(Database):
     async def risks(self) -> Sequence[str]:
         async with self._request():
             hello = await self._client.admin.command("hello")  # needs no role, and leaves out hidden members
-        members = len({*hello.get("hosts", ()), *hello.get("passives", ())}) or 1
-        voters = members + len(hello.get("arbiters", ()))  # an arbiter raises the majority, and confirms no write
-        if members - 1 > voters // 2 or hello.get("msg") == "isdbgrid":  # a router does not tell of its shards
+        return [*_too_few(hello), *await self._gone(hello)]
+
+    async def _gone(self, hello: Mapping[str, Any]) -> Sequence[str]:
+        """A client that runs follows the members wherever they move; one that starts has only the URL."""
+        if "+srv" in self._url or "setName" not in hello:
             return ()
-        held = "1 member" if members == 1 else f"{members} members"
-        held += f" of {voters} that vote" if voters > members else ""
-        return [f"MongoDB: the data is in {held}, not counting hidden ones, so nothing is decided while one is away"]
+        members = self._client.topology_description.server_descriptions()
+        named = parse_uri(self._url, validate=False)["nodelist"]
+        others = [(host, port) for host, port in named if port and (host, port) not in members]
+        listening = await asyncio.gather(*(_listens(*one) for one in others))  # it may be another name of a member
+        gone = ", ".join(f"{host}:{port}" for (host, port), there in zip(others, listening, strict=True) if not there)
+        text = f"MongoDB: [store] url names {gone}, where no member answers; to start, odysseyd needs one that does"
+        return [f"{text}. The members are {', '.join(hello['hosts'])}"] if gone else ()
 
     async def entries(self, first: int, limit: int) -> Sequence[Entry]:
         async with self._request():
@@ -210,6 +218,25 @@ class MongoDB(Database):
     async def _close(self, client: pymongo.AsyncMongoClient[Any]) -> None:
         with contextlib.suppress(PyMongoError, OSError), pymongo.timeout(self._timeout):
             await client.close()
+
+
+def _too_few(hello: Mapping[str, Any]) -> Sequence[str]:
+    members = len({*hello.get("hosts", ()), *hello.get("passives", ())}) or 1
+    voters = members + len(hello.get("arbiters", ()))  # an arbiter raises the majority, and confirms no write
+    if members - 1 > voters // 2 or hello.get("msg") == "isdbgrid":  # a router does not tell of its shards
+        return ()
+    held = "1 member" if members == 1 else f"{members} members"
+    held += f" of {voters} that vote" if voters > members else ""
+    return [f"MongoDB: the data is in {held}, not counting hidden ones, so nothing is decided while one is away"]
+
+
+async def _listens(host: str, port: int) -> bool:
+    try:
+        _, writer = await asyncio.wait_for(asyncio.open_connection(host, port), _KNOCK_SECONDS)
+    except (OSError, UnicodeError):  # the latter for a name that DNS cannot hold
+        return False
+    writer.close()
+    return True
 
 
 def _tls_files(url: str) -> dict[str, bytes]:
