@@ -238,6 +238,7 @@ def _without(sight: Sight, attached: Json, *, cut: bool) -> str:
 def cables(sight: Sight) -> Iterator[Alarm]:
     misplaced = "put the cable right, or apply an inventory that says where it is (odysseyctl switch cabling)"
     remedies = {
+        "wrong": f"{misplaced}. It is still used: if requests fail and there is another way, pull it until then",
         "dead": "look at the cable and the optics at both of its ends",
         "lossy": "unless it is overloaded, replace it or its optics; where there is another way, pull it until then",
         "narrow": "raise the MTU at both ends of the cable, or lower that of the inventory",
