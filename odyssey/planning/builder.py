@@ -159,6 +159,8 @@ class Builder:
                 draft.hold(*changes)
             if kind.required or self.now.reachable(kind.role):
                 draft.give(kind.role, kind.stages, changes)
+            elif kind.role in self.now.avoid:
+                continue  # the first notes tell why it is left out
             elif (note := f"{kind.called} is not there; it is brought up to date when it is back") not in self.notes:
                 self.notes.append(note)
         self._steps.append(step := draft.finish(self.options.deadline if deadline is None else deadline))

@@ -132,6 +132,12 @@ def test_where_it_is_away_the_plan_says_so_and_waits_for_no_cache() -> None:
     assert "odyssey-names is not there; it is brought up to date when it is back" in made.notes
 
 
+def test_where_it_has_voted_no_the_plan_does_not_call_it_away() -> None:
+    state = replace(world_of(app=network(1, count=2)).state, avoid={"names": "its disk is full"})
+    notes = plan(state, ScaleGoal("shop", "app", 3)).notes
+    assert [note for note in notes if "names" in note] == ["names is left out: its disk is full"]
+
+
 def test_a_node_leaves_name_and_count_at_once_and_is_closed_a_ttl_later() -> None:
     world = world_of(app=network(1, count=3, **EXPOSED))
     first, pause, close, *rest = plan(world.state, ScaleGoal("shop", "app", 2)).steps
