@@ -85,7 +85,7 @@ def _converse(
     app: App, method: str, where: str, which: Mapping[str, str], *, command: tuple[str, ...], interactive: bool,
     terminal: bool | None, user: str | None, workdir: str | None, variables: tuple[str, ...],
 ) -> None:  # fmt: skip
-    _refuse_late_option(method, where, command)
+    _check_order(app, method, where, command)
     here = sys.stdin.isatty() and sys.stdout.isatty()
     terminal = here if terminal is None else terminal
     if terminal and interactive and not sys.stdin.isatty():
@@ -107,15 +107,17 @@ def _converse(
     click.get_current_context().exit(result["code"])
 
 
-def _refuse_late_option(method: str, where: str, command: tuple[str, ...]) -> None:
+def _check_order(app: App, method: str, where: str, command: tuple[str, ...]) -> None:
     """Refuse a command that begins with an option of ours; without a `--`, that of `run` may be the entry point's."""
     parameters = click.get_current_context().command.params
     own = {name for one in parameters for name in (*one.opts, *one.secondary_opts) if name.startswith("-")}
     first = command[0].partition("=")[0] if command[0].startswith("--") else command[0][:2]
-    if first in own and (method == "exec" or "--" in command):
-        raise click.UsageError(
-            f"{first} after {where} would be part of the command; write: odysseyctl {method} OPTIONS {where} -- COMMAND"
-        )
+    if first not in own:
+        return
+    order = f"write: odysseyctl {method} OPTIONS {where} -- COMMAND"
+    if method == "exec" or "--" in command:
+        raise click.UsageError(f"{first} after {where} would be part of the command; {order}")
+    app.out.note(f"odysseyctl: {first} after {where} goes to the program; to leave no doubt, {order}")
 
 
 def _variable(text: str) -> tuple[str, str]:

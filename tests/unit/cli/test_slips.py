@@ -50,3 +50,10 @@ def test_an_option_that_comes_too_late_does_not_reach_the_program(ctl: Ctl, line
     with patch("odyssey.cli.pipes.converse", return_value={"code": 0}) as converse:
         result = ctl(*line.split())
     assert ("would be part of the command" in result.stderr, converse.called) == (refused, not refused)
+
+
+@pytest.mark.parametrize(("rest", "told"), [("-u root id", True), ("-- -u root id", False), ("id -u", False)])
+def test_run_tells_of_an_option_that_may_be_meant_for_either(ctl: Ctl, rest: str, told: bool) -> None:
+    with patch("odyssey.cli.pipes.converse", return_value={"code": 0}):
+        result = ctl("run", "shop/app", *rest.split())
+    assert ("-u after shop/app goes to the program" in result.stderr, result.stdout) == (told, "")
