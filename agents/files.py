@@ -10,6 +10,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
+import logging
 import os
 import shutil
 from collections.abc import Collection, Iterable, Mapping
@@ -33,6 +34,7 @@ _FILES = "files"
 _UNAWARE = "unaware"
 _DEFAULT_MODE = "0444"  # of configuration files, as Docker's configs have it
 _EXPECTED = ".expected."  # before the name of a volume; hidden, so that no agent reads it as a note
+_log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,6 +185,7 @@ class VolumeNotes:
     def __init__(self, root: Path) -> None:
         self._root = root
         self._last: dict[str, set[str]] = {}  # by node, what `expect` has marked
+        self._warned: set[str] = set()  # nodes whose marks could not be written
         root.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def path(self, volume: str) -> Path:
@@ -206,11 +209,13 @@ class VolumeNotes:
         """Forget a volume."""
         self.path(volume).unlink(missing_ok=True)
         self.path(_EXPECTED + volume).unlink(missing_ok=True)
-        self._last.pop(volume.rpartition("-")[0], None)
+        node = volume.rpartition("-")[0]
+        self._last.pop(node, None)
+        self._warned.discard(node)
 
     def expect(self, node: str, volumes: Collection[str]) -> None:
         """Mark just these volumes of a node: one that its document has dropped may go by any means."""
-        with contextlib.suppress(OSError):  # a full disk must not fail a repair; the next one marks them
+        try:
             if self._last.get(node) == set(volumes) and all(self.path(_EXPECTED + one).exists() for one in volumes):
                 return  # each look at each node comes here, and the folder has the files of all
             self._last.pop(node, None)
@@ -220,6 +225,14 @@ class VolumeNotes:
             for name in set(volumes) - marked:
                 self.path(_EXPECTED + name).touch()
             self._last[node] = set(volumes)
+            self._warned.discard(node)
+        except OSError as error:  # a full disk must not fail a repair; the next look marks them
+            if node not in self._warned:
+                self._warned.add(node)
+                _log.warning(
+                    "node %s: its volumes cannot be marked, so the loss of one may go unnoticed: %s; "
+                    "make room on that disk or mend it, and they are marked by themselves", node, error,
+                )  # fmt: skip
 
     def expected(self) -> set[str]:
         """Return the marked volumes. An agent of 0.1.1 that erases one removes only its note."""

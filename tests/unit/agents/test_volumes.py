@@ -114,6 +114,17 @@ def test_a_look_at_one_node_does_not_read_the_marks_of_all(tmp_path: Path) -> No
     assert not notes._last, "or the agent grows with each node that it ever had"
 
 
+def test_a_mark_that_cannot_be_written_is_told_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    notes = VolumeNotes(tmp_path)
+    for count, volume in enumerate(("a-b-1-data", "a-b-1-wal"), 1):
+        notes.write([volume], "a/b")
+        with patch.object(Path, "touch", side_effect=OSError("no space left")):
+            notes.expect("a-b-1", [volume])
+            notes.expect("a-b-1", [volume])
+        notes.expect("a-b-1", [volume])
+        assert (caplog.text.count("no space left"), notes.expected()) == (count, {volume})
+
+
 async def test_copies_take_the_place_of_what_a_node_has_lost_here_before(tmp_path: Path) -> None:
     notes = VolumeNotes(tmp_path)
     notes.write(["a-b-1-wal"], "a/b")
