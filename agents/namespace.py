@@ -127,7 +127,11 @@ class Namespace:
 
 def lacks_descriptors(error: BaseException | None) -> bool:
     """Whether the agent or its host has no file descriptor left, which says nothing of a node."""
-    return isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE)
+    while error is not None:  # libraries wrap what the kernel said
+        if isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE):
+            return True
+        error = error.__cause__ or error.__context__
+    return False
 
 
 async def in_thread(function: Callable[..., T], *arguments: Any) -> T:

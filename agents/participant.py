@@ -28,10 +28,9 @@ from agents.streams import Streams
 from agents.table import NODE_PREFIX, REVISION_KEY, NodeTable, Seen
 from agents.turns import Turns
 from agents.vault import Vault
-from agents.verdicts import is_expected, refusal
+from agents.verdicts import is_expected, refusal, unobserved
 from agents.watch import HealthWatch
 from rdmp.participant import Effect, Participant, Refused, Transaction
-from rdmp.rpc import RpcError
 from rdmp.streams import Stream
 from schemas import SchemaError
 
@@ -466,7 +465,7 @@ class AgentParticipant(Participant):
             nodes = await self._answers.nodes()
             host = await self._driver.describe()
         except NodeError as error:
-            raise RpcError("failed", f"host {self._host}: {error.reason}") from error
+            raise unobserved(self._host, error) from error
         return {
             "host": self._host,
             "revision": self._table.revision,

@@ -6,8 +6,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from agents.driver import NodeError, NodeFault
+from agents.namespace import lacks_descriptors
 from agents.spec import Committed
 from rdmp.participant import Refused
+from rdmp.rpc import NO_DESCRIPTORS, RpcError
 
 
 def refusal(host: str, failed: Mapping[str, BaseException | None]) -> BaseException:
@@ -25,3 +27,8 @@ def refusal(host: str, failed: Mapping[str, BaseException | None]) -> BaseExcept
 def is_expected(node: Committed) -> bool:
     """Whether a node that is to end can still reach its peers: one that was taken out as lost or ill cannot."""
     return node.phase == "standby" or bool(node.spec.neighbours.get("draining"))
+
+
+def unobserved(host: str, error: NodeError) -> RpcError:
+    """Why a host cannot be observed. The words for a lack of file descriptors are the same if it is Docker's."""
+    return RpcError(NO_DESCRIPTORS if lacks_descriptors(error) else "failed", f"host {host}: {error.reason}")

@@ -9,6 +9,9 @@ from typing import Any
 import schemas
 from schemas import Fault
 
+NO_DESCRIPTORS = "no_descriptors"
+"""The code of an error of an agent that has no file descriptor left."""
+
 ProgressSender = Callable[[Mapping[str, Any]], Awaitable[None]]
 
 

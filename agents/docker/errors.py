@@ -30,7 +30,7 @@ def for_people() -> Iterator[None]:
         raise _kind(error)(str(error)) from error
     except OSError as error:
         if lacks_descriptors(error):
-            raise HostUnreachable(f"the agent: {error.strerror}") from error
+            raise HostUnreachable(f"the agent: {error.strerror or error}") from error
         if not error.filename:  # then only the place in the code tells what was tried
             _log.warning("%s", error, exc_info=True)
         raise NodeError(f"{error.filename or 'the host'}: {error.strerror or error}") from error
@@ -39,7 +39,7 @@ def for_people() -> Iterator[None]:
 def _kind(error: Exception) -> type[NodeError]:
     """Tell whose fault an error is. 400 is what the engine answers to a container that cannot run anywhere."""
     if not isinstance(error, DockerError):
-        return HostUnreachable if lacks_descriptors(error.__cause__) else NodeError
+        return HostUnreachable if lacks_descriptors(error) else NodeError
     return HostUnreachable if error.unreachable else NodeFault if error.status == 400 else NodeError
 
 

@@ -22,6 +22,7 @@ from odyssey.model.sight import UNHEALTHY, Json, Sight, Silence, because, port_s
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from odyssey.model.transaction_alarms import given_up, transactions
 from odyssey.model.waits import IN_WORK, STARTING, UNPLACED, Cause, Wait
+from rdmp.rpc import NO_DESCRIPTORS
 from rdmp.texts import UNWRITTEN, named, plural
 
 RESTART_SECONDS = 120.0
@@ -106,11 +107,11 @@ def _hosts(sight: Sight) -> Iterator[Alarm]:
 
 
 def _for_descriptors(sight: Sight, host: str) -> str:
-    """The remedy if file descriptors have run out, else nothing. The words do not tell whose."""
+    """The remedy if its agent has run out of file descriptors, else nothing."""
     told = sight.agents.get(host)
-    if not isinstance(told, Silence) or "too many open files" not in told.reason.lower():
+    if not isinstance(told, Silence) or told.code != NO_DESCRIPTORS:
         return ""
-    return f"on {host}: systemctl restart odyssey-agent, or raise its LimitNOFILE; if this stays, the same for docker"
+    return f"on {host}: systemctl restart odyssey-agent, or raise its LimitNOFILE"
 
 
 def _away(sight: Sight, host: str, *, cut: bool) -> Alarm:

@@ -27,9 +27,10 @@ MEND_REFUSAL = "mend what it was refused for; odysseyctl events --topic switch.r
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """Somebody is connected and did not answer; `reason` says how that was seen."""
+    """Somebody is connected and did not answer; `reason` says how that was seen, `code` is that of the error."""
 
     reason: str
+    code: str = ""
 
 
 Told = Json | Silence

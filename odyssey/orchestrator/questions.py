@@ -100,7 +100,7 @@ class Questions:
         try:
             return await self.ask(name, method, params)
         except RpcError as error:
-            return Silence(error.message)
+            return Silence(error.message, error.code)
 
     async def observe(self, names: Iterable[str]) -> dict[str, Mapping[str, Any] | None]:
         """The full state of each participant, in parallel."""

@@ -12,11 +12,13 @@ from unittest.mock import AsyncMock, MagicMock, Mock, patch
 import pytest
 
 from agents.docker.driver import DockerDriver
+from agents.docker.engine import DockerError
 from agents.docker.errors import for_people
-from agents.driver import HostUnreachable
+from agents.driver import HostUnreachable, NodeError
 from agents.namespace import Namespace
 from agents.network import NetworkError
 from agents.restore import Restorer
+from agents.verdicts import unobserved
 from tests.unit.agents.documents import spec
 
 NONE_LEFT = OSError(errno.EMFILE, "Too many open files")
@@ -56,3 +58,10 @@ def test_the_last_descriptor_is_given_back() -> None:
     ):
         Namespace.of_container(os.getpid(), "/")
     assert close.called
+
+
+@pytest.mark.parametrize(("cause", "code"), [(NONE_LEFT, "no_descriptors"), (None, "failed")])
+def test_its_own_lack_is_told_apart_from_that_of_docker(cause: OSError | None, code: str) -> None:
+    with pytest.raises(NodeError) as caught, for_people():
+        raise DockerError("cannot list containers: too many open files") from cause
+    assert unobserved("h1", caught.value).code == code

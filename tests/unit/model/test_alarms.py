@@ -190,9 +190,10 @@ def test_an_engine_that_does_not_answer_is_told_with_its_reason() -> None:
 
 
 def test_docker_is_not_blamed_for_an_agent_without_file_descriptors() -> None:
-    told = Silence("host h1: the program ip cannot be started: [Errno 24] Too many open files")
+    told = Silence("host h1: the program ip cannot be started: [Errno 24] Too many open files", "no_descriptors")
     found = one(sight(agents={**sight().agents, "h1": told}))
     assert "Docker" not in found.text and found.remedy.startswith("on h1: systemctl restart odyssey-agent")
+    assert "restart docker" in one(sight(agents={**sight().agents, "h1": replace(told, code="failed")})).remedy
 
 
 def test_a_disk_that_is_nearly_full_is_told_before_the_daemon_ends() -> None:
