@@ -303,11 +303,13 @@ def netconf(sight: Sight) -> Iterator[Alarm]:
     managed = [name for name, one in sight.inventory["fabric"]["switches"].items() if "management" in one]
     if not managed:
         return
-    restart = "where it runs: systemctl restart odyssey-netconf; journalctl -u odyssey-netconf says more"
+    remedy = "where it runs: systemctl restart odyssey-netconf; journalctl -u odyssey-netconf says more"
     if NETCONF not in sight.connected or isinstance(sight.netconf, Silence):
         why = f"does not answer: {shortened(sight.netconf.reason)}" if isinstance(sight.netconf, Silence) else "is away"
         text = f"odyssey-netconf {why}; {named(managed)} cannot be configured"
-        yield Alarm(Severity.MAJOR, NETCONF, text, restart, sight.left.get(NETCONF))
+        if NETCONF not in sight.connected:
+            remedy = sight.shut_out(NETCONF, NETCONF) or sight.way_back(NETCONF, NETCONF, remedy)
+        yield Alarm(Severity.MAJOR, NETCONF, text, remedy, sight.left.get(NETCONF))
         return
     for name, device in sight.netconf.get("switches", {}).items():
         subject = f"netconf/{name}"

@@ -329,6 +329,8 @@ def test_netconf() -> None:
     managed = documents()
     managed["inventory"]["fabric"]["switches"]["sw1"]["management"] = {"address": "192.0.2.1"}
     assert "odyssey-netconf is away; sw1 cannot be configured" in one(sight(documents=managed)).text
+    assert "--role netconf" in one(sight(documents=managed, revoked=frozenset({"netconf/netconf"}))).remedy
+    assert one(sight(documents=managed, refused={"netconf/netconf": "it was revoked"})).remedy == "it was revoked"
     here = sight(documents=managed, connected=only("h1", "h2", "h3", "netconf"))
     lost = {"switches": {"sw1": {"reachable": False, "problem": "no route"}}}
     assert one(replace(here, netconf=lost)).text == "sw1 is not reached by NETCONF: no route"
