@@ -143,8 +143,9 @@ def _find(known: Sequence[Mapping[str, Any]], name: str) -> str:
 def _row(item: Mapping[str, Any]) -> dict[str, Any]:
     used = f"{since(item['used'])} ago" if item["used"] else None
     old = f"old copy, {used}" if used else "old copy"
+    awaited = f"its node waits for it; used {used}" if used else "its node waits for it"
     states = {
-        "unfinished": "unfinished copy", "user": "in use", "awaited": "its node waits for it",
+        "unfinished": "unfinished copy", "user": "in use", "awaited": awaited,
         "rival": "may be the real data", "old": old,
     }  # fmt: skip
     state = next((text for key, text in states.items() if item.get(key)), used)

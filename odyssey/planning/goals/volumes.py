@@ -59,6 +59,8 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
             yield fault(PATH, f"{host}/{name}", f"a volume that no node uses: {node.name} runs there")
         elif snapshot.volumes_of(host) is None and host in hosts:
             yield fault(PATH, f"{host}/{name}", f"the agent of {host} to be connected, because it removes the volume")
+        elif _another_stays(snapshot, name, volume, volumes):
+            continue
         elif is_awaited(snapshot, host, volume) and host in hosts and (users := sharing(snapshot, volume)):
             way = "first scale them to 0; those that wake by themselves have to lose their thresholds"
             yield fault(PATH, f"{host}/{name}", f"a volume that no node uses: it is shared by {listed(users)}; {way}")
@@ -67,6 +69,14 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
             way = "remove its network, or its thresholds," if network is not None and network.wakes else "scale it away"
             expected = f"a volume that no node uses: {volume.node} waits to come back to it; {way} first"
             yield fault(PATH, f"{host}/{name}", expected)
+
+
+def _another_stays(snapshot: Snapshot, name: str, volume: Volume, going: Mapping[At, Volume]) -> bool:
+    """Whether a node without a home keeps another whole copy. It cannot start before a person has chosen one."""
+    if volume.node in snapshot.homes().get(volume.network or "", {}):
+        return False
+    others = ((snapshot.volumes_of(host) or {}).get(name) for host in snapshot.holdings if (host, name) not in going)
+    return any(one is not None and one.network == volume.network and not one.unfinished for one in others)
 
 
 def _parted(now: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[str]:
