@@ -350,7 +350,7 @@ class Plan:
                 first = tuple(one for one in self.steps[:number] if not isinstance(one, FetchStep))
                 return replace(self, steps=first, locks=frozenset(map(pool_document, step.pools)))
         for number, step in enumerate(self.steps, 1):
-            if isinstance(step, CopyStep):
+            if isinstance(step, CopyStep) and not step.final:  # the node must not come back during the last one
                 return replace(self, steps=self.steps[:number], locks=step.locks)
             if not isinstance(step, FetchStep):
                 break

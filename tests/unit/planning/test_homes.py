@@ -124,3 +124,13 @@ def test_a_home_is_forgotten_with_the_last_volume_there() -> None:
         having(world, h1=dict(left)).wish(remove_volumes((f"h1/{name}",)))
         del left[name]
     assert not world.state.homes()["shop/db"]
+
+
+def test_a_move_that_is_taken_up_in_its_gap_holds_the_node_during_the_last_copy() -> None:
+    world = having(running(database()), h2={DATA: PART})
+    goal = MOVE.goal(world.state)
+    for step in plan(world.state, goal).steps[:4]:
+        world.carry_out(step)
+    rest = plan(world.state, goal)
+    assert titles(rest.steps) == ["copy what changed from h1 to h2", f"start {NODE}"]
+    assert rest.ahead() is None and f"node/{NODE}" in rest.locks
