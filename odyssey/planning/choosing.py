@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections.abc import Iterable, Iterator, Mapping
-from ipaddress import IPv4Network, ip_network
+from ipaddress import IPv4Network, ip_address, ip_network
 from typing import Any
 
 from odyssey.model.faults import by_path, fault, network_path
@@ -63,8 +63,7 @@ def _kept(network: Mapping[str, Any], stored: Mapping[str, Any]) -> dict[str, An
     if "vlan" not in found and "vlan" in stored:
         found["vlan"] = stored["vlan"]
     if "service" in found and "service" in stored and "address" not in found["service"]:
-        addresses = {part: stored["service"][part] for part in ("address", "address6") if part in stored["service"]}
-        found["service"] = {**addresses, **found["service"]}
+        found["service"] = {**dict(_kept_addresses(found, stored["service"])), **found["service"]}
     data = stored.get("stateful", {}).get("volume")
     if "stateful" not in found and found.get("volumes", {}).get(data) == {}:
         # The same volume said in the newer way: it keeps its name on the hosts, and so its data.
@@ -75,6 +74,15 @@ def _kept(network: Mapping[str, Any], stored: Mapping[str, Any]) -> dict[str, An
         found["volumes"] = {**found.get("volumes", {}), data: {}}
         del found["stateful"]
     return found
+
+
+def _kept_addresses(network: Mapping[str, Any], service: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """The addresses that a service had; where its subnet has moved away from one, the first of the new subnet."""
+    for part, within in (("address", "subnet"), ("address6", "subnet6")):
+        if part in service and within in network:
+            subnet = ip_network(network[within], strict=False)
+            first = next(iter(subnet.hosts()))  # also of a subnet that is too small, which the rules then refuse
+            yield part, service[part] if ip_address(service[part]) in subnet else str(first)
 
 
 def _elsewhere(snapshot: Snapshot) -> Iterator[Mapping[str, Any]]:

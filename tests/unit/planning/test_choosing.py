@@ -152,3 +152,12 @@ def test_networks_that_all_clash_are_not_told_pair_by_pair() -> None:
 def test_a_vlan_that_is_named_without_a_subnet_is_left_free_too() -> None:
     (made := world()).wish(apply_platform(platform({"a": {"image": "demo:1"}, "b": {"image": "demo:1", "vlan": 2}})))
     assert stored(made, "shop")["a"]["vlan"] == 3
+
+
+@pytest.mark.parametrize(("subnet", "address"), [("172.16.8.0/24", "172.16.8.1"), ("172.16.0.0/23", "172.16.1.1")])
+def test_a_service_address_that_nobody_names_follows_its_subnet(subnet: str, address: str) -> None:
+    made = world()
+    web = {"image": "demo:1", "service": {}, "scale": {"min": 0, "max": 1, "count": 0}}
+    for one in ("172.16.1.0/24", subnet):
+        made.wish(apply_platform(platform({"web": {**web, "subnet": one}})))
+    assert stored(made, "shop")["web"]["service"]["address"] == address
