@@ -297,7 +297,7 @@ def require_done(answer: Mapping[str, Any]) -> None:
     if error.get("code") == "paused":
         raise Failure(error["message"], code, advice="It waits for you: odysseyctl status names the next command")
     if error.get("code") == "superseded":
-        advice = "Somebody wanted something else since; odysseyctl rollout history of that network tells who"
+        advice = "Somebody wanted something else since; odysseyctl audit ls, or rollout history NETWORK, tells who"
         raise Failure(error["message"], code, advice=advice)
     if code is Exit.PENDING:
         message = error.get("message") or "decided, but not confirmed by every participant yet"

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, fields, replace
 from typing import Any, cast
 
 from odyssey.planning.goals import Goal
+from odyssey.planning.watching import Standing
 from odyssey.state.audit import Result, account
 from odyssey.state.chain import Account
 from odyssey.state.decisions import utc_now
@@ -22,6 +23,7 @@ PREFIX = "call/"
 _WAY_BACK = "way-back/"
 """Apart from the call: the release before refuses a call with a field that it does not know."""
 _TRIM_EVERY = 50
+_SCALE = "scaleNetwork"
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,6 +199,20 @@ class CallBook:
             if other.id != call.id and other.transactions and since and _overlap(other, call):
                 return None
         return Goal.from_json(kept.value["goal"])
+
+    async def later_count(self, call: Call) -> list[Standing]:
+        """Why a scaling that was cut off is over, if its network was given another count since.
+
+        odysseyctl takes it up unasked. The state cannot tell: a count that was there already leaves no trace in it.
+        """
+        if call.state != "interrupted" or call.request["SYSServiceID"] != _SCALE:
+            return []
+        key = concerns(call.request)
+        begun = (one for one in map(Call.parse, await self._store.list(PREFIX)) if one.goal and one.state != "failed")
+        alike = (one for one in begun if one.request["SYSServiceID"] == _SCALE and concerns(one.request) == key)
+        last = max([call, *alike], key=lambda one: one.created)
+        text = f"the later call {last.id} has scaled {key} while this one was cut off, so nothing more was done"
+        return [] if last.digest == call.digest else [Standing(key, text, True, text, code="superseded")]
 
     async def _trim(self) -> None:
         done = [item for item in await self._store.list(PREFIX) if item.value["state"] != "running"]

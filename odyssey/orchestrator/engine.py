@@ -268,7 +268,7 @@ class Engine:
                 work.call = await self._calls.save(replace(work.call, state="running"))
                 end = End.unwatched(error, self._view.state(), back).led_back(await self._undo(work, back, let_go=True))
                 return await self._end(work, Plan(self._view.index, (), (), frozenset()), end)
-            if given_up := work.superseded(self._view):
+            if given_up := work.superseded(self._view) or await self._calls.later_count(work.call):
                 return await self._end(work, Plan(self._view.index, (), (), frozenset()), End.watched(given_up))
             work.fix(goal)
             work.call = replace(work.call, state="running")

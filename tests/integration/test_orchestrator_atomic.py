@@ -239,3 +239,18 @@ async def test_an_apply_that_is_taken_up_does_not_overrule_an_undo(world: World,
     assert undo.result()["state"] == "done" and revisions(world) == BACK
     assert call.result()["error"]["code"] == "superseded"
     assert not any(told["kind"] == "plan" for one in works[1:] if one.call.id == "two" for told in one.history)
+
+
+@pytest.mark.parametrize(("name", "count", "left"), [("db", 1, 1), ("db", 3, 3), ("db", 2, 2), ("app", 3, 2)])
+async def test_a_scaling_that_is_taken_up_does_not_overrule_a_later_one(
+    world: World, name: str, count: int, left: int
+) -> None:
+    await world.apply(shop("1"))
+    await world.call("scaleNetwork", "earlier", {"platform": "shop", "Network": {"name": "db", "count": 1}})
+    await world.calls.open({"SYSServiceID": "scaleNetwork", "id": "cut", "data": [{"System": SCALE}]}, "operator/test")
+    await world.calls.interrupt()
+    await world.call("scaleNetwork", "later", {"platform": "shop", "Network": {"name": name, "count": count}})
+    for _ in range(2):
+        answer = await world.call("scaleNetwork", "cut", SCALE)
+        assert answer.get("error", {}).get("code") == (None if left == 2 else "superseded")
+        assert world.view.state().networks["shop/db"].count == left
