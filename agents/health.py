@@ -10,6 +10,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 
+from agents.health_wire import TlsWire, Wire
 from agents.namespace import Namespace, lacks_descriptors
 from agents.spec import Health
 
@@ -23,7 +24,9 @@ INTERIM = (100, *range(102, 200))  # statuses after which the answer itself come
 SHOWN_LIMIT = 200  # characters of an answer that a message shows
 # What servers of TLS do with a plain request: reset, hang up, send an alert (RFC 8446, 5.1), or say so.
 _LIKE_TLS = re.compile(r"reset by peer$|answered (nothing$|\x15\x03|HTTP/1\.. 400 .*(HTTPS|TLS|SSL))")
-_NO_TLS = '; if that port speaks TLS: a check by "http" does not, so take "tcp" or a "command"'
+_NO_TLS = '; if that port speaks TLS, say "tls": true in "health"'
+_TLS_FAILS = '; see that this port speaks TLS, has a certificate for "host" of "health", and asks for none'
+_LIKE_HANDSHAKE = re.compile(r": (\[SSL|it hung up in the handshake)")
 
 RunCommand = Callable[[tuple[str, ...], float], Awaitable[tuple[int | None, str]]]  # exit code (None: timeout), output
 
@@ -99,13 +102,13 @@ async def refuses_ipv6(health: Health, service_addresses: Iterable[str], namespa
 
 async def _http(connection: socket.socket, target: str, health: Health) -> Probe:
     """Ask with HTTP/1.1 (RFC 9112) and look at the status line."""
-    loop = asyncio.get_running_loop()
     headers = {"Host": health.host or target, "User-Agent": "odyssey-agent", "Connection": "close", **health.headers}
     lines = [f"GET {health.path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
-    await loop.sock_sendall(connection, "".join(f"{line}\r\n" for line in (*lines, "")).encode("ascii"))
+    wire = TlsWire(connection, headers["Host"]) if health.tls else Wire(connection)
+    await wire.send("".join(f"{line}\r\n" for line in (*lines, "")).encode("ascii"))
     answer, left = b"", ANSWER_LIMIT
     while left:
-        part = await loop.sock_recv(connection, left)
+        part = await wire.receive(left)
         if not part:
             break
         answer, left = answer + part, left - len(part)
@@ -151,6 +154,12 @@ def _shown(text: bytes) -> str:
     return words if len(words) <= SHOWN_LIMIT else words[:SHOWN_LIMIT] + "…"
 
 
+def _advice(health: Health, last: Probe) -> str:
+    if health.tls:
+        return _TLS_FAILS if _LIKE_HANDSHAKE.search(last.answer) else ""
+    return _NO_TLS if health.kind == "http" and _LIKE_TLS.search(last.answer) else ""
+
+
 class Unhealthy(Exception):
     """A node did not become healthy; the text tells why, with what came back last."""
 
@@ -182,7 +191,6 @@ async def until_healthy(
             limit = f"within {health.deadline:g} s"
             if task:
                 raise Unhealthy(f"it did not end {limit} (docs/platform.md, Tasks, has the usual causes)")
-            advice = _NO_TLS if health.kind == "http" and _LIKE_TLS.search(last.answer) else ""
-            raise Unhealthy(f"it did not become healthy {limit}; the last check: {last.answer}{advice}")
+            raise Unhealthy(f"it did not become healthy {limit}; the last check: {last.answer}{_advice(health, last)}")
         await asyncio.sleep(pause)
     raise AssertionError("pauses never end")

@@ -45,6 +45,7 @@ class Health:
     host: str | None = None  # that is asked for by HTTP; None: address and port
     headers: Mapping[str, str] = field(default_factory=dict)
     statuses: frozenset[int] = SUCCESS
+    tls: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -347,6 +348,7 @@ def _health(document: Mapping[str, Any] | None) -> Health | None:
         host=document.get("host"),
         headers=document.get("headers") or {},
         statuses=frozenset(document["status"]) if "status" in document else SUCCESS,
+        tls=document.get("tls", False),
     )
 
 

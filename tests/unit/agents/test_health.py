@@ -5,6 +5,7 @@ import asyncio
 import itertools
 import os
 import socket
+import ssl
 import subprocess
 from collections.abc import AsyncIterator, Iterator
 from unittest.mock import AsyncMock
@@ -13,7 +14,7 @@ import pytest
 
 from agents.health import Probe, Unhealthy, pauses, probe, refuses_ipv6, until_healthy
 from agents.namespace import Namespace
-from agents.spec import Health
+from agents.spec import Health, _health
 from tests.waiting import PATIENCE
 
 
@@ -75,6 +76,52 @@ async def test_http(here: Namespace, server: Server, answer: bytes, ok: bool, to
     result = await probe(Health("http", server.port, "/healthz"), "127.0.0.1", here, no_command)
     assert result.ok is ok and told in result.answer
     assert server.asked.startswith(b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1:")
+
+
+@pytest.fixture(scope="module")
+def context(tmp_path_factory: pytest.TempPathFactory) -> ssl.SSLContext:
+    """Of a server whose certificate nobody has signed."""
+    file = tmp_path_factory.mktemp("tls") / "both.pem"
+    command = ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=other", "-keyout", "-"]
+    file.write_bytes(subprocess.run(command, check=True, capture_output=True).stdout)
+    made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    made.load_cert_chain(file)
+    return made
+
+
+async def by_tls(here: Namespace, context: ssl.SSLContext | None, status: int, host: str | None = None) -> Probe:
+    server = Server()
+    server.answer = b"HTTP/1.1 %d So\r\n\r\n" % status
+    async with await asyncio.start_server(server.talk, "127.0.0.1", 0, ssl=context) as listener:
+        port = listener.sockets[0].getsockname()[1]
+        health = _health({"type": "http", "port": port, "tls": True, "host": host, "timeout": PATIENCE})
+        assert health is not None
+        return await probe(health, "127.0.0.1", here, no_command)
+
+
+@pytest.mark.parametrize(
+    ("status", "host", "name"), [(200, None, None), (502, "wiki.test:8443", "wiki.test"), (200, "..", None)]
+)
+async def test_a_check_by_tls_asks_for_its_host_and_takes_any_certificate(
+    here: Namespace, context: ssl.SSLContext, status: int, host: str | None, name: str | None
+) -> None:
+    names: list[str | None] = []
+    context.sni_callback = lambda _socket, asked, _context: names.append(asked)
+    result = await by_tls(here, context, status, host)
+    assert (result.ok, names) == (status == 200, [name]) and f"answered HTTP/1.1 {status}" in result.answer
+
+
+async def test_a_check_by_tls_reads_only_so_much(
+    here: Namespace, context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("agents.health_wire.TLS_LIMIT", 100)
+    assert "within 100 bytes" in (await by_tls(here, context, 200)).answer
+
+
+async def test_a_check_by_tls_of_a_plain_port_tells_what_to_look_at(here: Namespace) -> None:
+    health = Health("http", 1, deadline=0, tls=True)
+    with pytest.raises(Unhealthy, match="see that this port speaks TLS"):
+        await until_healthy(health, lambda: by_tls(here, None, 400), AsyncMock(return_value=None))
 
 
 async def test_a_silent_server_takes_no_longer_than_the_timeout(here: Namespace, server: Server) -> None:
