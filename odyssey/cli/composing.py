@@ -67,7 +67,7 @@ def carry_over(app: App, wanted: Wanted) -> None:
         images = _images(app, wanted.images) if wanted.images else []
         options = Options(
             border, wanted.reaches, exposed(images), "" if to == "-" else to, wanted.secrets, wanted.everybody,
-            declared(images), wanted.registry,
+            declared(images), wanted.registry, _compose(wanted, project),
         )  # fmt: skip
         made = imported(project, look, options)
     except ComposeError as error:
@@ -83,6 +83,18 @@ def carry_over(app: App, wanted: Wanted) -> None:
     for name, value in values.items():
         require_done(give(app, made.document["platform"], name, value, CallOptions()))
     _tell(app, _with_steps(made, found, wanted, to), to)
+
+
+def _compose(wanted: Wanted, project: Project) -> str:
+    """Without these options Docker builds nothing, another target, or under another name."""
+    options = {
+        "-f": () if "-" in wanted.files else wanted.files,
+        "-p": [project.name] if wanted.name else (),
+        "--profile": wanted.profiles,
+        "--env-file": wanted.env_files,
+    }
+    words = (word for option, values in options.items() for value in values for word in (option, value))
+    return shlex.join(("docker", "compose", *words))
 
 
 def _project(wanted: Wanted, look: Look) -> Project:

@@ -161,7 +161,7 @@ def _report(
     steps = [_to_set(f"{tidy(project.name)}/{name}", said) for name, said in secrets.items()]
     steps += dict.fromkeys(step for draft in (*drafts.values(), *jobs.values()) for step in draft.steps)
     if built := sorted({draft.built for draft in drafts.values()} - {""}):
-        steps.insert(0, f"docker compose build && docker save {shlex.join(built)} | odysseyctl image load -")
+        steps.insert(0, f"{options.compose} build && docker save {shlex.join(built)} | odysseyctl image load -")
     networks = {name: draft.network for name, draft in drafts.items()}
     told = [replace(one, client=networks[one.client], server=networks[one.server]) for one in talks.talks.values()]
     closed = tuple((networks[client], networks[server]) for client, server in talks.closed)

@@ -39,6 +39,8 @@ class Options:
     """By image the paths that it declares as volumes."""
     registry: str | None = None
     """Where images come from whose names tell no registry."""
+    compose: str = "docker compose"
+    """The command by which Docker reads the same project."""
 
 
 @dataclass

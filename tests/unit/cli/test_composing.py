@@ -289,3 +289,10 @@ def test_a_bound_clone_comes_without_what_git_keeps(ctl: Ctl, folder: Path) -> N
     (folder / "compose.yaml").write_text("services: {a: {image: a, volumes: ['./site:/site:ro']}}")
     document = ctl("platform", "import", "--to", "-").stdout
     assert "index.html" in document and ".git" not in document
+
+
+def test_the_advised_build_is_that_of_the_imported_project(ctl: Ctl, folder: Path) -> None:
+    (folder / "prod.yml").write_text("services: {app: {build: ., profiles: [live]}}")
+    (folder / "vars").touch()
+    result = ctl("platform", "import", "prod.yml", "--name", "Big", "--profile", "*", "--env-file", "vars")
+    assert "compose -f prod.yml -p big --profile '*' --env-file vars build && docker save big-app" in result.stdout
