@@ -79,7 +79,13 @@ def read(
     folder = posixpath.dirname(files[0])
     variables = _variables(env_files, folder, look, environment)
     reader = _Reader(look, variables)
-    found = reader.files(files, folder)
+    try:
+        found = reader.files(files, folder)
+    except ComposeError as error:
+        if not reader.unset:
+            raise
+        text = f"variables that are not set may be the cause ({', '.join(sorted(reader.unset))}): write them into .env"
+        raise ComposeError(*error.faults, (Place(files[0]), text)) from error
     base = posixpath.basename(posixpath.abspath(folder) if folder else variables.get("PWD", "")) or "project"
     called = name or variables.get("COMPOSE_PROJECT_NAME") or str(found.get("name") or base)
     wanted = {*profiles, *variables.get("COMPOSE_PROFILES", "").split(",")} - {""}

@@ -296,3 +296,8 @@ def test_the_advised_build_is_that_of_the_imported_project(ctl: Ctl, folder: Pat
     (folder / "vars").touch()
     result = ctl("platform", "import", "prod.yml", "--name", "Big", "--profile", "*", "--env-file", "vars")
     assert "compose -f prod.yml -p big --profile '*' --env-file vars build && docker save big-app" in result.stdout
+
+
+def test_a_refusal_names_the_variables_that_are_not_set(ctl: Ctl, folder: Path) -> None:
+    (folder / "compose.yaml").write_text("services: {app: {image: a, container_name: $FORGOTTEN}}")
+    assert "may be the cause (FORGOTTEN)" in ctl("platform", "import").stderr
