@@ -67,6 +67,7 @@ def plan(app: App, /, file: str, files_from: tuple[Path, ...], **options: Any) -
 
 @platform.command("import")
 @click.argument("files", nargs=-1, type=click.Path(allow_dash=True))
+@click.option("-f", is_flag=True, expose_value=False, help="May stand before each of FILES, as with Docker.")
 @click.option("--to", type=click.Path(allow_dash=True), help="The document (default: NAME.json here; -: stdout).")
 @click.option("--force", is_flag=True, help="Replace a document that says something else.")
 @click.option("--name", default="", help="Name of the platform (default: that of the Compose project).")

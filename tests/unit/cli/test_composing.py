@@ -301,3 +301,10 @@ def test_the_advised_build_is_that_of_the_imported_project(ctl: Ctl, folder: Pat
 def test_a_refusal_names_the_variables_that_are_not_set(ctl: Ctl, folder: Path) -> None:
     (folder / "compose.yaml").write_text("services: {app: {image: a, container_name: $FORGOTTEN}}")
     assert "may be the cause (FORGOTTEN)" in ctl("platform", "import").stderr
+
+
+def test_files_may_be_named_as_with_docker(ctl: Ctl, folder: Path) -> None:
+    (folder / "prod.yml").write_text("services: {web: {image: caddy}}")
+    result = ctl("platform", "import", "--border", "edge", "--to", "-", "-f", "compose.yaml", "-f", "prod.yml")
+    web = json.loads(result.stdout)["networks"]["web"]
+    assert web["image"] == "caddy" and "exposedTo" in web
