@@ -147,7 +147,8 @@ def _sharing(draft: Draft, mount: Json) -> tuple[Json, str]:
 
 def _tell_owner(draft: Draft, mount: Json) -> None:
     """A bound folder has the owner that somebody gave it; a volume has that of the image, whatever `user` says."""
-    user = shapes.text(draft.service.get("user") or "root")
+    built = dockerfile(draft)
+    user = shapes.text(draft.service.get("user") or (built and built.user) or "root")
     declared = draft.project.resources["volumes"].get(mount.get("source") or "", {})
     bound = mount["type"] == "bind" or shapes.is_bound(declared.get("driver_opts", {}))
     if bound and not mount.get("read_only") and user.partition(":")[0] not in ("0", "root"):

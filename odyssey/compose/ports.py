@@ -17,7 +17,7 @@ from odyssey.compose.variables import substituted
 PORTS_LIMIT = 64
 """Ports of one dependency."""
 _INSTRUCTION = re.compile(
-    r"^\s*(FROM|EXPOSE|ENV|ARG|COPY|ADD|HEALTHCHECK|VOLUME|WORKDIR)\s+(.*)$", re.IGNORECASE | re.MULTILINE
+    r"^\s*(FROM|EXPOSE|ENV|ARG|COPY|ADD|HEALTHCHECK|VOLUME|WORKDIR|USER)\s+(.*)$", re.IGNORECASE | re.MULTILINE
 )
 _STAGE = re.compile(r"(?:--\S+\s+)*(\S+)(?:\s+AS\s+(\S+))?", re.IGNORECASE)
 _ASSIGNED = re.compile(r"(\w+)(?:=|\s+)\"?([^\s\"]*)")
@@ -83,6 +83,7 @@ class Dockerfile:
     volumes: tuple[str, ...] = ()
     workdir: str = "/"
     code: tuple[str, ...] = ()
+    user: str = ""
 
 
 def ports_of(draft: Draft, named: Sequence[str], *, asked: bool) -> Ports:
@@ -190,6 +191,8 @@ def _stages(text: str, target: str, arguments: dict[str, str]) -> Dockerfile:
                 found = replace(found, volumes=(*found.volumes, *_paths(_partly(rest, variables))))
             case "HEALTHCHECK":
                 found = replace(found, checks=rest.strip().upper() != "NONE")
+            case "USER":
+                found = replace(found, user=_filled(rest, variables).strip('" \r') or rest.strip())
             case "WORKDIR":
                 found = replace(found, workdir=posixpath.join(found.workdir, _partly(rest, variables).strip('" \r')))
             case _:

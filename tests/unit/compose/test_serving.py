@@ -477,3 +477,9 @@ def test_no_volume_keeps_the_code_of_the_first_image(lines: str, paths: list[str
     found = made("services: {a: {build: .}}", Dockerfile=f"FROM x\n{lines}")
     assert list(found.document["networks"]["a"].get("volumes", ())) == paths
     assert sum("seems to hold code" in step for step in found.report.steps) == 1
+
+
+@pytest.mark.parametrize(("last", "warned"), [("maps", True), ("root", False)])
+def test_the_user_of_a_dockerfile_is_told_of_the_owner_too(last: str, warned: bool) -> None:
+    text = r'services: {a: {build: {dockerfile_inline: "FROM a\nUSER b\nUSER %s"}, volumes: [./data:/data]}}'
+    assert any(f"a runs as {last}" in step for step in made(text % last).report.steps) is warned
