@@ -126,6 +126,8 @@ def _away(sight: Sight, host: str, *, cut: bool) -> Alarm:
         return _lost(sight, host, lost, more)
     what = "is away, and its cables are dead" if cut else "is unmanaged: its agent is not connected"
     remedy = "look at its power" if cut else f"on {host}: systemctl restart odyssey-agent; journalctl -u odyssey-agent"
+    if host not in sight.left and host not in sight.machines and not sight.nodes_on(host):
+        remedy += f"; if it has never joined: odysseyctl host join {host} (docs/install.md, steps 1, 2 and 4)"
     remedy = sight.way_back("agent", host, remedy)
     if not cut and sight.nodes_on(host):
         remedy += "; until then its nodes know only their old neighbours"

@@ -486,3 +486,9 @@ def test_a_name_server_that_signs_by_a_wrong_clock_is_told(days: int, words: str
     """nextcloud/server 20306: signatures outside of their time."""
     assert f"the name server is {words} that" in one(sight(vitals={"names": {"ahead": days * DAY}})).text
     assert alarms_of(sight(vitals={"names": {"ahead": 3600}})) == ()
+
+
+def test_a_host_that_was_never_seen_may_not_have_joined() -> None:
+    new = sight(documents={"inventory": samples.inventory()}, connected=only("h1", "h2"), agents={})
+    assert "host join h3" in one(new).remedy
+    assert "host join" not in one(replace(new, left={"h3": NOW - 60})).remedy
