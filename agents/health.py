@@ -66,7 +66,7 @@ async def probe(health: Health, address: str, namespace: Namespace, run: RunComm
                 await asyncio.get_running_loop().sock_connect(connection, (address, health.port))
                 if health.kind == "tcp":
                     return Probe(True, f"tcp {target} accepts connections")
-                found = await _http(connection, target, health)
+                found = await _http(connection, target, health, namespace)
                 limit.reschedule(None)
                 await _hear_out(connection)
                 return found
@@ -100,11 +100,11 @@ async def refuses_ipv6(health: Health, service_addresses: Iterable[str], namespa
     return None
 
 
-async def _http(connection: socket.socket, target: str, health: Health) -> Probe:
+async def _http(connection: socket.socket, target: str, health: Health, namespace: Namespace) -> Probe:
     """Ask with HTTP/1.1 (RFC 9112) and look at the status line."""
     headers = {"Host": health.host or target, "User-Agent": "odyssey-agent", "Connection": "close", **health.headers}
     lines = [f"GET {health.path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
-    wire = TlsWire(connection, headers["Host"]) if health.tls else Wire(connection)
+    wire = TlsWire(connection, headers["Host"], namespace) if health.tls else Wire(connection)
     await wire.send("".join(f"{line}\r\n" for line in (*lines, "")).encode("ascii"))
     answer, left = b"", ANSWER_LIMIT
     while left:

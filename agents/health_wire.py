@@ -13,7 +13,9 @@ import ssl
 from collections.abc import Callable
 from typing import TypeVar
 
-TLS_LIMIT = 131072  # bytes that one check reads of handshake and answer: a node that floods must not hold the agent
+from agents.namespace import Namespace
+
+TLS_LIMIT = 49152  # bytes that one check reads of handshake and answer: a node that floods must not hold the agent
 _NAME = re.compile(r"(?:[\w-]{1,63}\.)*[\w-]{1,63}")
 _T = TypeVar("_T")
 
@@ -41,8 +43,9 @@ class Wire:
 class TlsWire(Wire):
     """The same by TLS. The name in `host`, a header Host, is asked for in the handshake (RFC 6066, 3)."""
 
-    def __init__(self, connection: socket.socket, host: str) -> None:
+    def __init__(self, connection: socket.socket, host: str, namespace: Namespace) -> None:
         super().__init__(connection)
+        self._namespace = namespace
         self._in, self._out, self._left = ssl.MemoryBIO(), ssl.MemoryBIO(), TLS_LIMIT
         name = _NAME.match(host)
         self._tls = _ANYBODY.wrap_bio(self._in, self._out, server_hostname=name[0] if name else None)
@@ -63,7 +66,9 @@ class TlsWire(Wire):
     async def _drive(self, step: Callable[[], _T]) -> _T:
         while True:
             try:
-                return step()
+                # The node chooses how long it takes to read its certificates. So that gets a thread of its own: in
+                # the event loop, or in a pool, it would hold up the checks of other nodes.
+                return await self._namespace.run(step) if self._in.pending else step()
             except ssl.SSLWantReadError:
                 if self._out.pending:
                     await super().send(self._out.read())

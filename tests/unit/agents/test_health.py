@@ -7,6 +7,7 @@ import os
 import socket
 import ssl
 import subprocess
+import threading
 from collections.abc import AsyncIterator, Iterator
 from unittest.mock import AsyncMock
 
@@ -116,6 +117,21 @@ async def test_a_check_by_tls_reads_only_so_much(
 ) -> None:
     monkeypatch.setattr("agents.health_wire.TLS_LIMIT", 100)
     assert "within 100 bytes" in (await by_tls(here, context, 200)).answer
+
+
+async def test_the_certificates_of_a_node_are_not_read_in_the_event_loop(
+    here: Namespace, context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    threads: list[int] = []
+
+    class Watched(ssl.SSLObject):
+        def do_handshake(self) -> None:
+            super().do_handshake()
+            threads.append(threading.get_ident())
+
+    monkeypatch.setattr("agents.health_wire._ANYBODY.sslobject_class", Watched)
+    assert (await by_tls(here, context, 200)).ok
+    assert threads and threading.get_ident() not in threads
 
 
 async def test_a_check_by_tls_of_a_plain_port_tells_what_to_look_at(here: Namespace) -> None:
