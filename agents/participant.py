@@ -5,12 +5,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
+from agents.aborts import Aborts
 from agents.answers import Answers
 from agents.control import Topologies
 from agents.dials import Dials
@@ -38,11 +38,9 @@ Json = Mapping[str, Any]
 NAME_WAIT = 10.0  # seconds that a node waits until an aborted transaction has let go of its name
 NAME_POLL = 0.1
 PREFER_KEY = "agent/prefer"  # state document: the NICs that nodes leave alone
-ABORTED_PREFIX = "aborted/"  # state documents: the operations of those transactions
 VOLUME_PREFIX = "volume/"  # state documents: when a committed node that has gone used it last, or it moved here
 LEFT_PREFIX = "left/"  # state documents: where the volumes of a node have moved, for a restored store
 LOG_LINES = 20  # of a node that does not start, in the refusal
-ABORTED_KEPT = 64  # aborted transactions whose late traces are looked for
 
 _log = logging.getLogger(__name__)
 
@@ -71,7 +69,7 @@ class AgentParticipant(Participant):
         self._limits = limits or AgentLimits()
         self._table = NodeTable()
         self.restored = asyncio.Event()
-        self._aborted: OrderedDict[str, Operation] = OrderedDict()
+        self._aborted = Aborts({})
         self._stops = Stops({})
         self._avoided: tuple[str, ...] = ()
         self._used: dict[str, str] = {}
@@ -104,11 +102,9 @@ class AgentParticipant(Participant):
 
     async def restore(self, state: Mapping[str, Json], in_doubt: Sequence[Transaction]) -> None:
         self._table.load(state)
-        self._stops = Stops(state)
+        self._stops, self._aborted = Stops(state), Aborts(state)
         for key, document in state.items():
-            if key.startswith(ABORTED_PREFIX):
-                self._aborted[key.removeprefix(ABORTED_PREFIX)] = Operation.parse(document)
-            elif key.startswith(VOLUME_PREFIX):
+            if key.startswith(VOLUME_PREFIX):
                 self._used[key.removeprefix(VOLUME_PREFIX)] = document["used"]
         for tx in in_doubt:
             if tx.stage == "stop":  # it has begun: nobody brings back what is already gone until it is repeated
@@ -153,8 +149,7 @@ class AgentParticipant(Participant):
         if not operation.start:
             return Effect()
         forgotten = self._stops.forget(operation.started, tx.id)
-        if self._aborted.pop(tx.id, None) is not None:  # of a forgotten call: its late traces look like the new nodes
-            forgotten[ABORTED_PREFIX + tx.id] = None
+        forgotten |= self._aborted.forget(tx.id)  # of a forgotten call: its late traces look like the new nodes
         return Effect(detail={"nodes": await self._start_all(operation, tx.id)}, state=forgotten)
 
     def _unfit(self, reason: str) -> Refused:
@@ -406,13 +401,7 @@ class AgentParticipant(Participant):
         await asyncio.gather(*(self._discard(spec, tx.id) for spec in operation.start))
         if not operation.start:
             return Effect()
-        # Kept in the journal too: a call that outlives this agent may also outlive the next one.
-        self._aborted[tx.id] = operation
-        state: dict[str, Json | None] = {ABORTED_PREFIX + tx.id: tx.operation}
-        while len(self._aborted) > ABORTED_KEPT:
-            oldest, _ = self._aborted.popitem(last=False)
-            state[ABORTED_PREFIX + oldest] = None
-        return Effect(state=state)
+        return Effect(state=self._aborted.note(tx.id, operation, tx.operation))
 
     async def _sweep(self) -> None:
         """Remove what nodes left on the host, and what came of an aborted transaction after its abort.
@@ -421,18 +410,18 @@ class AgentParticipant(Participant):
         be slower than the agent's next start.
         """
         await self._driver.tidy()
-        if not self._aborted and not self._stops:
+        if not self._aborted.operations and not self._stops:
             return
         for name, facts in (await self._driver.nodes()).items():
             if self._stops.has(name, facts.tx):
                 await self._stop_late(name)
-            operation = self._aborted.get(facts.tx or "")
+            operation = self._aborted.operations.get(facts.tx or "")
             for spec in operation.start if operation else ():
                 if spec.node == name and facts.tx is not None:
                     if await self._discard(spec, facts.tx):
                         _log.warning("node %s of the aborted transaction %s came late; removed it", name, facts.tx)
                     else:
-                        self._aborted.pop(facts.tx, None)  # it was committed once: nothing of it is a late trace
+                        self._aborted.forget(facts.tx)  # it was committed once: nothing of it is a late trace
 
     async def _stop_late(self, name: str) -> None:
         """Stop a node that the engine did not show when it had to go, as one does that starts without its disk."""
