@@ -70,6 +70,7 @@ def exec(app: App, node: str, **said: Any) -> None:  # the name of the command
 @click.command("run", cls=_ExecCommand, context_settings={"allow_interspersed_args": False})
 @click.argument("network", metavar="NETWORK", shell_complete=known_names("network"))
 @click.option("--entrypoint", metavar="PROGRAM", help="Gets COMMAND in place of the image's own program; '': none.")
+@click.option("--rm", is_flag=True, expose_value=False, help="Changes nothing: the node is always removed.")
 @_inside
 def run(app: App, network: str, entrypoint: str | None, **said: Any) -> None:
     """Run COMMAND in a node of its own, made as those of NETWORK are, and exit as it does.

@@ -43,7 +43,7 @@ def test_a_rack_without_a_site_is_listed_as_it_is_typed(ctl: Ctl, daemon: FakeDa
     [
         ("run shop/app -u root -- id", True), ("run shop/app --entrypoint=sh -- x", True), ("exec a-1 -it sh", True),
         ("run shop/app -e 1", False), ("run shop/app -- -i -- x", False), ("run shop/app -c x -- y", False),
-        ("exec -u root a-1 grep -i -- x", False),
+        ("exec -u root a-1 grep -i -- x", False), ("run --rm shop/app id", False),
     ],
 )  # fmt: skip
 def test_an_option_that_comes_too_late_does_not_reach_the_program(ctl: Ctl, line: str, refused: bool) -> None:
