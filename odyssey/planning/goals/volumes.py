@@ -59,7 +59,7 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
             yield fault(PATH, f"{host}/{name}", f"a volume that no node uses: {node.name} runs there")
         elif snapshot.volumes_of(host) is None and host in hosts:
             yield fault(PATH, f"{host}/{name}", f"the agent of {host} to be connected, because it removes the volume")
-        elif _another_stays(snapshot, name, volume, volumes):
+        elif _another_stays(snapshot, (host, name), volumes):
             continue
         elif is_awaited(snapshot, host, volume) and host in hosts and (users := sharing(snapshot, volume)):
             way = "first scale them to 0; those that wake by themselves have to lose their thresholds"
@@ -71,12 +71,23 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
             yield fault(PATH, f"{host}/{name}", expected)
 
 
-def _another_stays(snapshot: Snapshot, name: str, volume: Volume, going: Mapping[At, Volume]) -> bool:
-    """Whether a node without a home keeps another whole copy. It cannot start before a person has chosen one."""
+def _another_stays(snapshot: Snapshot, at: At, going: Mapping[At, Volume]) -> bool:
+    """Whether a node without a home keeps on one other host all that it has on this. It waits until a person chooses.
+
+    Volume by volume, a database could be left on one host and its log on another.
+    """
+    (here, name), volume = at, going[at]
     if volume.node in snapshot.homes().get(volume.network or "", {}):
         return False
-    others = ((snapshot.volumes_of(host) or {}).get(name) for host in snapshot.holdings if (host, name) not in going)
-    return any(one is not None and one.network == volume.network and not one.unfinished for one in others)
+    network = snapshot.network(volume.network or "")
+    own = network.volumes(volume.node).values() if network is not None else ()
+    needed = {name, *(one for one in own if one in (snapshot.volumes_of(here) or {}))}
+
+    def stays(host: str, name: str) -> bool:
+        one = (snapshot.volumes_of(host) or {}).get(name)
+        return one is not None and one.network == volume.network and not one.unfinished and (host, name) not in going
+
+    return any(all(stays(host, one) for one in needed) for host in snapshot.holdings)
 
 
 def _parted(now: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[str]:
@@ -86,7 +97,7 @@ def _parted(now: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[str]:
         network = now.network(volume.network or "")
         paths = {one: path for path, one in network.volumes(volume.node).items()} if network is not None else {}
         kept = [path for one, path in paths.items() if (host, one) in staying]
-        if name in paths and kept and not is_old(now, host, volume):
+        if name in paths and kept and not (is_old(now, host, volume) or _another_stays(now, (host, name), volumes)):
             yield f"{volume.node} will start with an empty {paths[name]} beside its old data in {listed(kept)}"
 
 
