@@ -268,7 +268,8 @@ class FetchStep:
 class CopyStep:
     """Copy the `volumes` (paths by name) of a node from `source`, whose agent listens at `exchange`, to `target`.
 
-    Only what differs is sent. The `final` copy is of volumes that nobody writes any more.
+    Only what differs is sent. The `final` copy is of volumes that nobody writes any more. It `holds` the node
+    where that would else start on them again.
     """
 
     node: str
@@ -278,6 +279,7 @@ class CopyStep:
     exchange: str
     target: str
     final: bool = False
+    holds: bool = False
 
     @property
     def title(self) -> str:
@@ -350,7 +352,7 @@ class Plan:
                 first = tuple(one for one in self.steps[:number] if not isinstance(one, FetchStep))
                 return replace(self, steps=first, locks=frozenset(map(pool_document, step.pools)))
         for number, step in enumerate(self.steps, 1):
-            if isinstance(step, CopyStep) and not step.final:  # the node must not come back during the last one
+            if isinstance(step, CopyStep) and not step.holds:
                 return replace(self, steps=self.steps[:number], locks=step.locks)
             if not isinstance(step, FetchStep):
                 break

@@ -64,7 +64,8 @@ class HomeGoal(NetworkGoal):
             builder.wait(copy)
         builder.reason = f"it moves from {source} to {self.host}"
         phase = self._stop(builder, network)
-        builder.wait(replace(copy, final=True))
+        # A node that a drain keeps stopped needs no lock, and most of its data may still be to copy.
+        builder.wait(replace(copy, final=True, holds=not now.use(source).stops))
         _arrive(builder, self.host, volumes)
         if phase is None:
             draft = Draft(f"let {self.node} find its volumes on {self.host}", ADD)

@@ -134,3 +134,11 @@ def test_a_move_that_is_taken_up_in_its_gap_holds_the_node_during_the_last_copy(
     rest = plan(world.state, goal)
     assert titles(rest.steps) == ["copy what changed from h1 to h2", f"start {NODE}"]
     assert rest.ahead() is None and f"node/{NODE}" in rest.locks
+
+
+def test_the_copy_for_a_node_that_a_drain_has_stopped_keeps_nobody_from_the_network() -> None:
+    world = running(database())
+    world.reach(HostGoal("h1", "draining", "", True))
+    Cluster(world).settle()
+    ahead = having(world, h2={DATA: PART}).wish(MOVE).ahead()
+    assert ahead is not None and "network/shop/db" not in ahead.locks
