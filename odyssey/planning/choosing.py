@@ -63,7 +63,7 @@ def _kept(network: Mapping[str, Any], stored: Mapping[str, Any]) -> dict[str, An
     if "vlan" not in found and "vlan" in stored:
         found["vlan"] = stored["vlan"]
     if "service" in found and "service" in stored and "address" not in found["service"]:
-        found["service"] = {**dict(_kept_addresses(found, stored["service"])), **found["service"]}
+        found["service"] = {**dict(_kept_addresses(found, stored)), **found["service"]}
     data = stored.get("stateful", {}).get("volume")
     if "stateful" not in found and found.get("volumes", {}).get(data) == {}:
         # The same volume said in the newer way: it keeps its name on the hosts, and so its data.
@@ -76,13 +76,14 @@ def _kept(network: Mapping[str, Any], stored: Mapping[str, Any]) -> dict[str, An
     return found
 
 
-def _kept_addresses(network: Mapping[str, Any], service: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """The addresses that a service had; where its subnet has moved away from one, the first of the new subnet."""
+def _kept_addresses(network: Mapping[str, Any], stored: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """The addresses that a service had; where a subnet is new or has moved away from one, the first of that."""
+    service = stored["service"]
     for part, within in (("address", "subnet"), ("address6", "subnet6")):
-        if part in service and within in network:
+        if within in network and (part in service or within not in stored):
             subnet = ip_network(network[within], strict=False)
             first = next(iter(subnet.hosts()))  # also of a subnet that is too small, which the rules then refuse
-            yield part, service[part] if ip_address(service[part]) in subnet else str(first)
+            yield part, service[part] if part in service and ip_address(service[part]) in subnet else str(first)
 
 
 def _elsewhere(snapshot: Snapshot) -> Iterator[Mapping[str, Any]]:

@@ -161,3 +161,11 @@ def test_a_service_address_that_nobody_names_follows_its_subnet(subnet: str, add
     for one in ("172.16.1.0/24", subnet):
         made.wish(apply_platform(platform({"web": {**web, "subnet": one}})))
     assert stored(made, "shop")["web"]["service"]["address"] == address
+
+
+def test_a_service_address_that_nobody_names_comes_and_goes_with_ipv6() -> None:
+    made = world("172.16.0.0/12", "fd00:1::/32")
+    web = {"image": "demo:1", "subnet": "172.16.1.0/24", "service": {}, "scale": {"min": 0, "max": 1, "count": 0}}
+    for six in (None, "fd00:1:1::", "fd00:1:2::", None):
+        made.wish(apply_platform(platform({"web": {**web, "subnet6": f"{six}/64"} if six else web})))
+        assert stored(made, "shop")["web"]["service"].get("address6") == (six and f"{six}1")
