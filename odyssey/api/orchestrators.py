@@ -99,6 +99,10 @@ class Orchestrators:
         yield from away_alarm(standing, "nothing is changed, replaced or scaled")
         if self._went_back is not None:
             yield self._went_back
+        if standing.unsaved is not None and standing.outage is None:
+            text = f"snapshots of the store fail, so its log grows: {standing.unsaved}"
+            remedy = "remove that cause, or raise [store] timeout; this stays until the next snapshot (docs/stores.md)"
+            yield Alarm(Severity.MINOR, f"store/{standing.kind}", text, remedy)
         if self._process.shared and time.monotonic() > self._settled:
             yield from self._missed(standbys)
         for one in standbys:

@@ -137,6 +137,7 @@ class Standing:
 
     `kind` is sqlite, postgresql or mongodb; `commit` the number of the newest entry of a shared log. `went_back` tells
     of the last time that the database lacked entries which were seen here. `torn`: a `replace` has not ended.
+    `unsaved` tells why snapshots fail again and again.
     """
 
     kind: str
@@ -145,6 +146,7 @@ class Standing:
     outage: Outage | None = None
     went_back: str | None = None
     torn: bool = False
+    unsaved: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -69,6 +69,8 @@ class Log:
     """The same in characters."""
     SNAPSHOT_SIZE = 1_000_000
     """Characters of entries below which no snapshot is worth while."""
+    SNAPSHOT_FAILURES = 2
+    """In a row until they are told: a failover may cost one."""
 
     def __init__(self, database: Database, pause: float) -> None:
         """`pause` is the seconds between two tries."""
@@ -85,6 +87,8 @@ class Log:
         self.changed = position
         """The newest entry that is more than a sign of life."""
         self._saved, self._saved_size, self._grown = position.n, size, 0
+        self._failures = 0
+        self.unsaved: str | None = None
         self._recent: deque[Entry] = deque()
         self._recent_size = 0
 
@@ -216,8 +220,10 @@ class Log:
             await self._database.save(position, snapshot, self._saved)
         except AwayError as error:
             _log.warning("no snapshot was written, so the log grows until the next one: %s", error)
+            self._failures += 1
+            self.unsaved = str(error) if self._failures >= self.SNAPSHOT_FAILURES else None
         else:
-            self._saved = position.n
+            self._saved, self._failures, self.unsaved = position.n, 0, None
 
 
 def _pack(replica: Replica) -> tuple[bytes, int]:

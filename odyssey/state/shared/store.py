@@ -114,7 +114,7 @@ class SharedStore(Store):
     def standing(self) -> Standing:
         log, kind = self._log, self._database.KIND
         outage = log.availability.outage
-        return Standing(kind, log.replica.leader, log.position.n, outage, log.went_back, log.replica.torn)
+        return Standing(kind, log.replica.leader, log.position.n, outage, log.went_back, log.replica.torn, log.unsaved)
 
     def tls_servers(self) -> Sequence[TlsServer]:
         return self._database.tls_servers()
