@@ -49,16 +49,18 @@ class LldpEar:
         clock: Callable[[], float],
         told: Callable[[bool], None] = lambda _: None,
         others: Callable[[], Iterable[LldpEar]] = tuple,
+        host: str = "",
     ) -> None:
         """`clock` gives monotonic seconds; `told` is called after each announcement, with whether the port has been
         speaking for long enough that the silence of another one means something.
 
-        `others` returns the ears of the host's other NICs.
+        `others` returns the ears of the host's other NICs; `host` is the name in which it answers.
         """
         self._name = name
+        self._host = host
         self.index = nic.index
         self.doubted = False
-        """The carrier is new, and no port has said yet that it is to be used; or the port has gone silent."""
+        """The carrier is new, and no port has said yet that it is to be used; or the port is silent, or another's."""
         self.in_touch: lldp.Announcement | None = None
         """What was said last by a port that also heard this NIC since it has a carrier, however long ago."""
         self.malformed = 0
@@ -182,6 +184,7 @@ class LldpEar:
             self.in_touch = announcement
         if self.doubted or is_new:
             self.doubted = announcement.overload
+        self.doubted |= announcement.misplaced
         self._told(now - self._resumed > announcement.ttl)
 
     def _expect_beacon(self, now: float) -> None:
@@ -206,7 +209,7 @@ class LldpEar:
         name, *_, mac = self._socket.getsockname()
         in_touch = [ear.in_touch for ear in others if ear.in_touch is not None]
         with contextlib.suppress(OSError):  # the NIC is going, or its queue is full: the next one is answered
-            self._socket.send(lldp.answer(announcement, mac, name, in_touch))
+            self._socket.send(lldp.answer(announcement, mac, name, in_touch, self._host))
 
     def _listen(self) -> None:
         if self._socket.fileno() >= 0:
@@ -220,12 +223,14 @@ class NicWatch:
         self,
         look: Callable[[], Awaitable[Mapping[str, HostNic]]],
         changed: Callable[[frozenset[str]], Awaitable[None]],
+        host: str,
     ) -> None:
         """`look` returns the host's interfaces, `changed` is called when a NIC came, went, or its carrier changed.
 
         It is given the NICs that are not to be used while there is another one, and called when these are others, too.
         Both may raise NetworkError.
         """
+        self._host = host
         self._look = look
         self._changed = changed
         self._ears: dict[str, LldpEar] = {}
@@ -291,7 +296,7 @@ class NicWatch:
         def others() -> Iterable[LldpEar]:
             return (ear for other, ear in self._ears.items() if other != name)
 
-        return LldpEar(name, nic, time.monotonic, self._compare, others)
+        return LldpEar(name, nic, time.monotonic, self._compare, others, self._host)
 
     def _compare(self, steady: bool) -> None:
         for ear in self._ears.values() if steady else ():

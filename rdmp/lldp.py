@@ -29,7 +29,8 @@ SIGNATURE_SIZE = 40  # bytes: a time in ms and an HMAC-SHA-256
 OTHERS_LIMIT = 32  # ports that an answer names: a TLV has room for 42
 
 _SIGNATURE, _ANSWER, _OVERLOAD, _OTHERS, _ANSWERED, _BEACON = 1, 2, 3, 4, 5, 6  # subtypes of ours
-_FLAGS = _OVERLOAD, _ANSWERED, _BEACON
+_HOST, _MISPLACED = 7, 8
+_FLAGS = _OVERLOAD, _ANSWERED, _BEACON, _MISPLACED
 _END, _CHASSIS, _PORT, _TTL, _ORGANISATION = 0, 1, 2, 3, 127  # Table 8-1
 _LOCALLY_ASSIGNED = b"\x07"  # Tables 8-2 and 8-3
 _MAC_ADDRESS, _INTERFACE_NAME = b"\x04", b"\x05"  # of a chassis, of a port
@@ -50,6 +51,7 @@ class Announcement:
 
     ``signature`` is empty where there is none.  ``overload``: who has another way shall not use this one yet.
     ``answered``: the port hears the answers.  ``beacon``: it has just sent an IP packet to `BEACON_MAC`.
+    ``misplaced``: it belongs to another host than the one that answers.
     """
 
     datapath_id: int
@@ -60,11 +62,13 @@ class Announcement:
     overload: bool = False
     answered: bool = False
     beacon: bool = False
+    misplaced: bool = False
 
     def frame(self, mac: bytes) -> bytes:
         """The Ethernet frame that says this, padded to ``size``."""
         ours = {_SIGNATURE: self.signature} if self.signature else {}
-        ours |= dict.fromkeys(itertools.compress(_FLAGS, (self.overload, self.answered, self.beacon)), b"")
+        flags = self.overload, self.answered, self.beacon, self.misplaced
+        ours |= dict.fromkeys(itertools.compress(_FLAGS, flags), b"")
         chassis, port = b"dpid:%016x" % self.datapath_id, b"%d" % self.port
         frame = _frame(mac, _LOCALLY_ASSIGNED + chassis, _LOCALLY_ASSIGNED + port, self.ttl, ours)
         return frame.ljust(self.size, b"\0")
@@ -74,16 +78,19 @@ class Announcement:
 class Answer(Announcement):
     """A host repeats an announcement that it heard.
 
-    ``others`` are the datapath ids and ports with which its other NICs were in touch; nobody signed them.
+    ``others`` are the datapath ids and ports with which its other NICs were in touch, ``host`` is its name, which
+    older agents leave out; nobody signed them.
     """
 
     others: tuple[tuple[int, int], ...] = ()
+    host: str = ""
 
 
-def answer(heard: Announcement, mac: bytes, nic: str, others: Iterable[Announcement] = ()) -> bytes:
-    """Return the frame by which a NIC says that it heard a signed announcement, and its host ``others``."""
+def answer(heard: Announcement, mac: bytes, nic: str, others: Iterable[Announcement] = (), host: str = "") -> bytes:
+    """Return the frame by which a NIC says that it heard a signed announcement, and its ``host`` ``others``."""
     named = b"".join(_PORT_OF.pack(one.datapath_id, one.port) for one in itertools.islice(others, OTHERS_LIMIT))
     ours = {_ANSWER: _PORT_OF.pack(heard.datapath_id, heard.port) + heard.signature, _OTHERS: named}
+    ours |= {_HOST: host.encode()} if host else {}
     return _frame(mac, _MAC_ADDRESS + mac, _INTERFACE_NAME + nic.encode(), heard.ttl, ours)
 
 
@@ -116,7 +123,8 @@ def parse(frame: bytes) -> Announcement | None:
     named = ours.get(_OTHERS, b"")
     others = tuple(_PORT_OF.iter_unpack(named[: len(named) // _PORT_OF.size * _PORT_OF.size]))
     datapath_id, at = _PORT_OF.unpack_from(heard)
-    return Answer(datapath_id, at, heard[_PORT_OF.size :], len(frame), seconds, others=others)
+    host = ours.get(_HOST, b"").decode(errors="replace")
+    return Answer(datapath_id, at, heard[_PORT_OF.size :], len(frame), seconds, others=others, host=host)
 
 
 def _frame(mac: bytes, chassis: bytes, port: bytes, ttl: int, ours: Mapping[int, bytes]) -> bytes:

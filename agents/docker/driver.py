@@ -98,7 +98,7 @@ class DockerDriver(HostDriver):
         self._rate = policy.connections_per_second
         self._sandboxes = Sandboxes(engine, owner, stats=policy.docker_stats)
         self._plugs = Plugs(self._network, self._vlans_in_use)
-        self._nics = NicWatch(self._network.host_nics, self._nics_changed)
+        self._nics = NicWatch(self._network.host_nics, self._nics_changed, owner.host)
         self._commands = Commands(engine, state_dir / "commands", stop_grace)
         gone = GoneLogs(state_dir / "logs", policy.gone_logs, policy.gone_log_age)
         self._inside = DockerInside(engine, self._workload, self._commands, gone)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from controller.intent.fabric import Inventory, SwitchPort
@@ -37,12 +37,13 @@ class Cable:
     """One end of a cable as the inventory has it and as it is.
 
     ``expected`` is what should be at the other end, ``heard`` the switch port that speaks there, None where none does.
+    At a port that is given up because another host answers there, it is `host NAME`.
     """
 
     at: SwitchPort | Nic
     state: State
     expected: str
-    heard: SwitchPort | None
+    heard: SwitchPort | str | None
     mtu: int = 0
 
     @property
@@ -73,7 +74,8 @@ class Seen:
     """What the switches tell of their ports.
 
     ``heard``: who speaks there; ``down``: it has no carrier or is shut; ``dead``: nothing arrives there of what should;
-    ``mute``: the same lately, and perhaps nobody spoke; ``lossy``: only a part arrives.
+    ``mute``: the same lately, and perhaps nobody spoke; ``lossy``: only a part arrives; ``intruders``: this host
+    answers there, and not its own.
     """
 
     heard: Mapping[SwitchPort, Heard]
@@ -81,6 +83,7 @@ class Seen:
     dead: frozenset[SwitchPort] = frozenset()
     mute: frozenset[SwitchPort] = frozenset()
     lossy: frozenset[SwitchPort] = frozenset()
+    intruders: Mapping[SwitchPort, str] = field(default_factory=dict)
 
 
 def judge(
@@ -115,12 +118,17 @@ def _judged(at: SwitchPort | Nic, expected: SwitchPort, heard: Heard | None, is_
 
 
 def _stations(inventory: Inventory, seen: Seen) -> Iterator[Cable]:
-    """What is wrong at the ports of hosts and borders: a bad cable, or a switch port of ours that is heard there."""
+    """What is wrong at the ports of hosts and borders: a bad cable, another host, or a switch port of ours."""
     owners = {port: f"host {host.name} {host.nic_at(port)}" for host in inventory.hosts.values() for port in host.ports}
     owners |= {port: f"border {border.name}" for border in inventory.borders.values() for port in border.ports}
     trunks = {port for link in inventory.links for port in (link.a, link.b)}
     for port in ((seen.dead | seen.lossy) & owners.keys()) - seen.heard.keys():
-        yield Cable(port, "dead" if port in seen.dead else "lossy", owners[port], None)
+        intruder = inventory.hosts.get(seen.intruders.get(port, ""))
+        if port in seen.dead and intruder is not None:
+            if port not in intruder.ports:  # else the inventory has followed the cable
+                yield Cable(port, "wrong", owners[port], f"host {intruder.name}")
+        else:
+            yield Cable(port, "dead" if port in seen.dead else "lossy", owners[port], None)
     for port, other in seen.heard.items():
         if port in owners:
             yield Cable(port, "wrong", owners[port], other.port)
@@ -131,12 +139,13 @@ def _stations(inventory: Inventory, seen: Seen) -> Iterator[Cable]:
 def _nics(
     nics: Mapping[Nic, Heard | None], attachments: Mapping[Nic, SwitchPort], seen: Seen, mtu: int
 ) -> Iterator[Cable]:
+    unexplained = seen.mute - seen.dead - seen.down - seen.intruders.keys()
     for nic, other in nics.items():
         expected = attachments.get(nic)
         if expected is not None:
             cable = _judged(nic, expected, other, expected in seen.down, mtu)
             # The agent is there, so it answers: that nothing arrives at the port is no accident.
-            is_deaf = expected in seen.mute - seen.dead - seen.down and cable.state in ("right", "silent")
+            is_deaf = expected in unexplained and cable.state in ("right", "silent")
             yield replace(cable, state="dead") if is_deaf else cable
         elif other is not None:
             yield Cable(nic, "unexpected", "nothing", other.port)

@@ -69,4 +69,5 @@ class Closer:
             pause = min(GROWTH * before.pause, LAST_PAUSE) if before is not None and again else FIRST_PAUSE
             if await channel.close_ports([port.number], closed=True):
                 self._turns[port] = _Turn(now, pause)
-                _log.warning("%s is shut for %g s: its cable is dead in one direction", port, pause)
+                why = "leads to another host" if port in self._cables.intruders() else "is dead in one direction"
+                _log.warning("%s is shut for %g s: its cable %s", port, pause, why)

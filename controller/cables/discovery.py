@@ -124,12 +124,15 @@ class Discovery:
         stations = (one for one in inventory.stations_on(name) if not isinstance(one, Border))
         hosts = {port.number for host in stations for port in host.ports if port.switch == name}
         packets = list(itertools.product(sorted(hosts), [beacon(inventory)]))
+        intruders = self.liveness.intruders()
         for port in inventory.ports(name):
             at = SwitchPort(name, port)
             overload, answered = not is_filled or at in self.ports.doubted, self.liveness.is_answered(at)
+            misplaced = at in intruders
             frame = functools.partial(self._signer.frame, inventory.mac, channel.datapath_id, port, now)
             for size in (full, 0):
-                packets.append((port, frame(size, overload=overload, answered=answered, beacon=port in hosts)))
+                said = frame(size, overload=overload, answered=answered, beacon=port in hosts, misplaced=misplaced)
+                packets.append((port, said))
         await channel.send_packets(packets)
 
     def _received(self, at: SwitchPort, frame: bytes) -> None:
@@ -152,8 +155,7 @@ class Discovery:
         late = age(heard, _milliseconds()) >= 1000 * self.interval
         if isinstance(heard, Answer):
             if other == at:
-                self.liveness.hear(at, now, late=late)
-                self._learn_cables(at, heard.others)
+                self._take_answer(at, heard, now, late=late)
             return
         if (inventory := self.inventory()) is not None and inventory.trunks(at.switch).get(at.number) == other:
             # Elsewhere nothing has to be heard: somebody sent it back, or a cable is wrong.
@@ -161,6 +163,21 @@ class Discovery:
         full = self.is_full(heard)
         full_at = now if full else before.full_at if before is not None and before.other == other else 0.0
         self._heard[at] = _Lately(other, now, full_at)
+
+    def _take_answer(self, at: SwitchPort, answer: Answer, now: float, *, late: bool) -> None:
+        """Only its own host keeps a port in use: not another one, nor a machine, which may stand in any host.
+
+        An answer bears on the port at which it arrives, and never on the ports of the host that it names.
+        """
+        if (inventory := self.inventory()) is None:
+            return
+        if (host := inventory.host_at(at)) is None or answer.host in ("", host.name):
+            self.liveness.hear(at, now, late=late)
+            self._learn_cables(at, answer.others)
+        elif answer.host in inventory.hosts:
+            self.liveness.hear_intruder(at, answer.host)
+        elif any(map(self.liveness.is_answered, host.ports)):
+            self.liveness.learn(at)
 
     async def _learn_trunks(self, name: str, channel: Channel, inventory: Inventory) -> None:
         """Take note of trunks that died in one direction before we came.
@@ -207,7 +224,7 @@ class Discovery:
         if inventory is None:
             return ()
         live = self.liveness
-        seen = Seen(self.heard(), self.ports.down(), live.dead(), live.silent(), live.lossy())
+        seen = Seen(self.heard(), self.ports.down(), live.dead(), live.silent(), live.lossy(), live.intruders())
         return judge(inventory, seen, nics or {}, attachments or {})
 
     def doubts(self, ports: Set[SwitchPort]) -> list[str]:

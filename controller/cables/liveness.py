@@ -38,6 +38,7 @@ class _Ear:
 
     Since then it was ``silent`` for so many announcements, and ``missed`` those of them that prove something.
     ``gaps`` tells when it heard again after announcements were lost, the last times.
+    ``intruder`` is another host that has answered there since its own did.
     """
 
     at: float
@@ -45,6 +46,7 @@ class _Ear:
     missed: int = 0
     dead: bool = False
     gaps: tuple[float, ...] = ()
+    intruder: str = ""
 
 
 class Liveness:
@@ -63,6 +65,16 @@ class Liveness:
         """Note that a port should hear something, as others know who were there before us."""
         self._ears.setdefault(port, _Ear(NEVER))
 
+    def hear_intruder(self, port: SwitchPort, host: str) -> None:
+        """Note that another host answers at a port than its own: LLDP passes there, so a silence of that one counts."""
+        self.learn(port)
+        self._ears[port].intruder = host
+
+    def intruders(self) -> dict[SwitchPort, str]:
+        """Return which hosts answer in the place of others.  Names can be forged: beside the right one none counts."""
+        ears = self._ears.items()
+        return {port: ear.intruder for port, ear in ears if ear.intruder and (ear.dead or ear.silent >= LIMIT)}
+
     def hears(self, port: SwitchPort) -> bool:
         """Tell whether something arrived at a port since its cable has a carrier, and it is not dead since."""
         return (ear := self._ears.get(port)) is not None and ear.at > NEVER and not ear.dead
@@ -79,7 +91,8 @@ class Liveness:
 
     def retry(self, port: SwitchPort, now: float) -> None:
         """Note that the port of a dead cable was opened again: it stays dead until something arrives."""
-        self._ears[port] = _Ear(now, missed=LIMIT - TRIAL_LIMIT, dead=True)
+        intruder = self._ears.get(port, _Ear(now)).intruder
+        self._ears[port] = _Ear(now, missed=LIMIT - TRIAL_LIMIT, dead=True, intruder=intruder)
 
     def knows(self, port: SwitchPort) -> bool:
         """Tell whether a port was heard or tried since its cable has a carrier."""

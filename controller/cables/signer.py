@@ -37,6 +37,7 @@ class Signer:
         overload: bool = False,
         answered: bool = False,
         beacon: bool = False,
+        misplaced: bool = False,
     ) -> bytes:
         """Return the frame that a port shall send, padded to ``size`` bytes; ``now`` is in ms of any steady clock.
 
@@ -44,7 +45,7 @@ class Signer:
         """
         time = now.to_bytes(TIME_BYTES, "big")
         signature, ttl = time + self._digest(datapath_id, port, time), max(1, self._max_age // 1000)
-        said = Announcement(datapath_id, port, signature, size, ttl, overload, answered, beacon)
+        said = Announcement(datapath_id, port, signature, size, ttl, overload, answered, beacon, misplaced)
         return said.frame(source_mac.to_bytes(6, "big"))
 
     def trusts(self, heard: Announcement, now: int) -> bool:

@@ -237,8 +237,9 @@ def _without(sight: Sight, attached: Json, *, cut: bool) -> str:
 
 def cables(sight: Sight) -> Iterator[Alarm]:
     misplaced = "put the cable right, or apply an inventory that says where it is (odysseyctl switch cabling)"
+    shut = f"{misplaced}. The port is shut while there is another way, and tried again within 10 minutes"
     remedies = {
-        "wrong": f"{misplaced}. It is still used: if requests fail and there is another way, pull it until then",
+        "wrong": f"{misplaced}. If requests fail and there is another way, pull it until then",
         "dead": "look at the cable and the optics at both of its ends",
         "lossy": "unless it is overloaded, replace it or its optics; where there is another way, pull it until then",
         "narrow": "raise the MTU at both ends of the cable, or lower that of the inventory",
@@ -246,8 +247,11 @@ def cables(sight: Sight) -> Iterator[Alarm]:
     for cable in sight.cables:
         if cable["state"] in CABLE_FAULTS:
             subject, far = _end(cable["at"]), _end(cable["expected"])
-            dead = cable["state"] == "dead"  # which both of its ends tell; one of them is shut, so both are down
+            dead = _is_given_up(cable)  # which both of its ends tell; one of them is shut, so both are down
             if dead and not sight.unused.isdisjoint((_switch(subject), _switch(far))):
+                continue
+            if dead and cable["state"] == "wrong":  # the NIC that belongs there has another cable, and its own alarm
+                yield Alarm(Severity.MAJOR, subject, shortened(cable["text"]), shut, affects=(subject,))
                 continue
             yield Alarm(
                 Severity.MAJOR, subject, shortened(cable["text"]), remedies.get(cable["state"], misplaced),
@@ -282,7 +286,12 @@ def filtered(sight: Sight) -> Iterator[Alarm]:
 
 def dead_ends(sight: Sight) -> set[str]:
     """The subjects of ports and NICs at which nothing arrives in spite of a carrier; the controller may shut them."""
-    return {_end(cable["at"]) for cable in sight.cables if cable["state"] == "dead"}
+    return {_end(cable["at"]) for cable in sight.cables if _is_given_up(cable)}
+
+
+def _is_given_up(cable: Json) -> bool:
+    """A port at which another host answers is as good as dead to its own."""
+    return cable["state"] == "dead" or str(cable.get("heard")).startswith("host ")
 
 
 def _end(text: str) -> str:

@@ -33,7 +33,8 @@ def _numbers(first: int, second: int) -> str:
         f"add-port odyssey {nic} -- set interface {nic} ofport_request={number}"
         for nic, number in (("eth2", first), ("eth3", second))
     )
-    return f"ovs-vsctl del-port eth2 -- del-port eth3; ovs-vsctl {' -- '.join(added)}"
+    up = "ip link set eth2 up; ip link set eth3 up"  # a port that is made anew forgets that the controller shut it
+    return f"ovs-vsctl del-port eth2 -- del-port eth3; {up}; ovs-vsctl {' -- '.join(added)}"
 
 
 _OPEN = "nft delete table inet wall"
@@ -57,7 +58,7 @@ FAULTS = (
         "sw.:49 hears sw.:49, but no frames .* -> raise the MTU",
     ),
     Fault("a cable is out", "sw2", "ifdown eth3", "ifup eth3", "h1", "ens2 of h3 has no carrier -> .* port 3 of sw2"),
-    Fault("two cables are swapped", "sw2", _numbers(3, 2), _numbers(2, 3), "h1", "h2 ens2 is cabled to sw2:3"),
+    Fault("two cables are swapped", "sw2", _numbers(3, 2), _numbers(2, 3), "h1", "sw2:3 is cabled to host h2"),
     Fault(
         "another datapath id", "sw2", "ovs-vsctl set bridge odyssey other-config:datapath-id=0000000000000007",
         "ovs-vsctl set bridge odyssey other-config:datapath-id=0000000000000002", "h1",

@@ -132,7 +132,7 @@ def answering(*nics: tuple[str, str]) -> Iterator[dict[tuple[str, str], LldpEar]
     for host, name in nics:
         with as_agent(f"{PREFIX}{host}"):
             nic = HostNic(socket.if_nametoindex(name), 1500, True, True)
-            ears[host, name] = LldpEar(name, nic, time.monotonic, others=partial(others, host))
+            ears[host, name] = LldpEar(name, nic, time.monotonic, others=partial(others, host), host=host)
     try:
         yield ears
     finally:
@@ -164,6 +164,17 @@ async def test_cables_that_are_dead_in_one_direction_are_shut_until_they_carry(q
         for netns, interface in cut:
             inside(netns, "tc", "qdisc", "del", "dev", interface, "root")
         await quick.until(lambda: not ports.down() and not told(quick), "they are used again")
+
+
+async def test_a_host_leaves_a_nic_that_hangs_in_the_last_port_of_another(quick: Controller) -> None:
+    await quick.carry_out(intent())
+    with answering(("h3", "eth0")) as ears:
+        ear = ears["h3", "eth0"]
+        await quick.until(lambda: ear.in_touch and not ear.doubted, "it is used")
+        ear._host = "h2"
+        await quick.until(lambda: ear.doubted, "it is left")
+        ear._host = "h3"
+        await quick.until(lambda: not ear.doubted, "it is used again")
 
 
 async def test_a_controller_that_begins_finds_what_died_before(quick: Controller) -> None:

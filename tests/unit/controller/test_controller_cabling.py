@@ -86,7 +86,8 @@ def texts(
     narrow = more.get("narrow", ())
     told = {at: Heard(other, at not in narrow) for at, other in heard_ports.items()}
     by_nic = {nic: None if other is None else Heard(other) for nic, other in (nics or {}).items()}
-    seen = Seen(told, *(frozenset(more.get(name, ())) for name in ("down", "dead", "mute")))
+    down, dead, mute = (frozenset(more.get(name, ())) for name in ("down", "dead", "mute"))
+    seen = Seen(told, down, dead, mute)
     cables = judge(inventory(), seen, by_nic, attachments)
     return [f"{cable.state}: {cable.text}" for cable in cables]
 

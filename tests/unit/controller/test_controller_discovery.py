@@ -6,18 +6,20 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from unittest.mock import patch
 
 import pytest
 
+from controller.cables.cabling import Nic
 from controller.cables.discovery import Discovery
+from controller.cables.liveness import LIMIT
 from controller.intent.fabric import SwitchPort
 from controller.switches.ports import PortCounters
 from controller.switches.portwatch import PortWatch
 from rdmp import lldp
 from tests.unit.controller.fake_switch import FakeSwitch
-from tests.unit.controller.test_controller_liveness import inventory
+from tests.unit.controller.test_controller_liveness import inventory, ports
 from tests.waiting import PATIENCE
 
 DEAF, FAR = SwitchPort("sw2", 101), SwitchPort("sw1", 101)
@@ -95,3 +97,49 @@ def test_a_trunk_that_misses_announcements_again_and_again(delay: int, state: st
             discovery.liveness.count(fabric, "sw2", since, frozenset())
             discovery._received(FAR, discovery._signer.frame(1, 2, 101, 0, fabric.mtu + 14))
     assert [cable.state for cable in discovery.cables() if cable.at == FAR] == [state]
+
+
+async def answered(discovery: Discovery, names: Mapping[str, list[str]]) -> set[SwitchPort]:
+    """Let hosts answer for a while, at some ports under these names; returns the ports that say `misplaced`."""
+    fabric = inventory()
+    said: dict[SwitchPort, lldp.Announcement | None] = {}
+    for _ in range(LIMIT + 2):
+        since = time.monotonic()
+        for number, name in enumerate(fabric.switches, 1):
+            await discovery._announce(name, switch := FakeSwitch(number), fabric)
+            said |= {SwitchPort(name, port): lldp.parse(frame) for port, frame in dict(switch.packets).items()}
+        for at, heard in said.items():
+            if heard is not None and (host := fabric.host_at(at)) is not None:
+                for name in names.get(str(at), [host.name]):
+                    discovery._received(at, lldp.answer(heard, bytes(6), "eth", host=name))
+        for name in fabric.switches:
+            discovery.liveness.count(fabric, name, since, frozenset())
+    return {at for at, heard in said.items() if heard is not None and heard.misplaced}
+
+
+@pytest.mark.parametrize(
+    ("names", "shut", "left"),
+    [
+        pytest.param({"sw1:2": ["h3"], "sw1:3": ["h2"]}, "sw1:2 sw1:3", "sw1:2 sw1:3", id="swapped"),
+        pytest.param({"sw1:2": ["h3", "h3-vm1"]}, "sw1:2", "sw1:2", id="a hypervisor in another's port"),
+        pytest.param({"sw1:2": ["h3"], "sw2:2": []}, "", "sw1:2", id="the last way"),
+        pytest.param({"sw1:2": ["new"]}, "sw1:2", "", id="a host of no inventory"),
+        pytest.param({"sw1:2": ["h2", "h3", "h2-vm1"]}, "", "", id="a forger and a machine beside the agent"),
+        pytest.param({"sw1:2": ["old"], "sw2:2": ["old"]}, "", "", id="renamed"),
+        pytest.param({"sw1:2": [""]}, "", "", id="an older agent"),
+    ],
+)
+async def test_only_its_own_host_keeps_a_port_in_use(names: dict[str, list[str]], shut: str, left: str) -> None:
+    """Two swapped cables cut both hosts off beside right ones (a variant of open-kilda 720)."""
+    fabric = inventory()
+    watch = PortWatch(lambda: fabric, lambda topic, data: None)
+    discovery = Discovery(lambda: fabric, lambda: True, lambda topic, data: None, watch, lambda name: True, 100.0)
+    live = discovery.liveness
+    assert await answered(discovery, names) == ports(*left.split())
+    assert set(live.expendable(fabric, "sw1", frozenset())) == live.dead() == ports(*shut.split())
+    nic = Nic("h2", "eth0")
+    assert discovery.cables({nic: None}, {nic: SwitchPort("sw1", 2)})[-1].state == "silent", "and not dead"
+    for port in live.dead():
+        live.retry(port, time.monotonic())
+    assert {one.at for one in discovery.cables() if one.state == "wrong"} == live.dead() & ports(*left.split())
+    assert await answered(discovery, {}) == live.dead() == set(), "the cables are put right"

@@ -195,9 +195,10 @@ def test_a_switch_is_not_to_be_forced_out_of_use_while_the_lead_is_about_to_pass
     assert "--force" in told(reach=1) and "--force" in told(reach=2, inStep=False)
 
 
-def test_a_cable_in_the_port_of_another_host_is_said_to_be_still_used() -> None:
-    """It cuts its host off, also beside a right one (a variant of open-kilda 720)."""
+def test_a_wrong_cable_is_to_be_pulled_unless_its_port_is_shut() -> None:
     cable = {"at": "h2 eth0", "state": "wrong", "expected": "sw1:2", "text": "h2 eth0 is cabled to sw1:3"}
     (found,) = alarms_of(sight(cables=[cable]))
-    assert "still used" in found.remedy
     assert "pull it" in found.remedy
+    port = cable | {"at": "sw1:2", "expected": "host h2 eth0", "heard": "host h3"}
+    _, found = sorted(alarms_of(sight(cables=[cable, port])), key=lambda one: one.subject)
+    assert "is shut" in found.remedy and "pull it" not in found.remedy
