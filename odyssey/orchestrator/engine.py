@@ -397,9 +397,11 @@ class Engine:
         """Plan, and take the plan's locks in the same step of the event loop; who is undoing may have them."""
         end = asyncio.get_running_loop().time() + self._limits.lock_wait
         while True:
-            removals = self._removals
+            removals = self._removals, self._view.held_volumes()
             goal, planned, snapshot = await self._plan(work)
-            if isinstance(goal, NoVolumesGoal) and removals != self._removals:
+            if isinstance(goal, NoVolumesGoal) and removals != (self._removals, self._view.held_volumes()):
+                if asyncio.get_running_loop().time() > end:
+                    raise RpcError("busy", "other volumes were removed each time that hosts were asked; repeat later")
                 continue  # it may count on a copy that went after its host had answered
             if work.superseded(self._view):  # to wait would cut off starts in the networks that this plan removes
                 return goal, planned, snapshot

@@ -158,6 +158,10 @@ class StateView:
         """Objects that unfinished transactions reserve, of those that were created since then (RFC 3339)."""
         return frozenset(name for name, tx in self._held.items() if self.entries[tx].created >= since)
 
+    def held_volumes(self) -> frozenset[str]:
+        """The volumes among them: their hosts may still tell of them, and remove them a moment later."""
+        return frozenset(name for name in self._held if name.startswith("volume/"))
+
     def counts(self) -> dict[str, int]:
         """How many transactions are kept, by how they stand."""
         records = [entry.record for entry in self.entries.values()]

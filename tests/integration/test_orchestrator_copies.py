@@ -10,20 +10,25 @@ import pytest
 from odyssey.model.holdings import Holdings, Needs, Volume
 from rdmp.rpc import RpcError
 from tests.integration import engine_world
-from tests.integration.engine_world import STATEFUL, World
+from tests.integration.engine_world import STATEFUL, Participants, World
 from tests.unit.planning.worlds import network, platform
 
 world = engine_world.world
 DATA = "shop-db-1-data"
 
 
-async def test_a_removal_does_not_count_on_a_copy_that_went_while_a_host_was_slow(world: World) -> None:
+async def two_copies(world: World) -> Participants:
     await world.apply(platform({"db": network(1, count=1, stateful=STATEFUL)}))
     hosts = world.participants
     hosts.hosts.remove("h1")
     hosts.volumes = {host: {DATA: Volume("shop-db-1", "shop/db", "/data")} for host in hosts.hosts}
     await world.call("loseHost", "lost", {"Host": {"name": "h1"}})
     await world.call("removeVolume", "forget", {"Volume": {"name": [f"h1/{DATA}"]}})
+    return hosts
+
+
+async def test_a_removal_does_not_count_on_a_copy_that_went_while_a_host_was_slow(world: World) -> None:
+    hosts = await two_copies(world)
 
     async def slowly(needs: Needs) -> dict[str, Holdings]:
         once.stop()
@@ -36,3 +41,30 @@ async def test_a_removal_does_not_count_on_a_copy_that_went_while_a_host_was_slo
     with pytest.raises(RpcError) as refused:
         await world.call("removeVolume", "other", {"Volume": {"name": [f"h3/{DATA}"]}})
     assert not hosts.volumes["h2"] and "waits to come back" in refused.value.faults[0].message
+
+
+@pytest.mark.parametrize("ends", [False, True])
+async def test_nor_on_one_whose_removal_is_decided_and_not_carried_out(world: World, ends: bool) -> None:
+    hosts = await two_copies(world)
+    world.runner.fate = lambda _: "open"
+    await world.call("removeVolume", "one", {"Volume": {"name": [f"h2/{DATA}"]}})
+    (record,) = world.view.unfinished()
+
+    async def slowly(needs: Needs) -> dict[str, Holdings]:
+        once.stop()
+        told = await hosts.holdings(needs)
+        if ends:
+            await world.log.advance(record.id, record.revision, {}, {}, True)
+            hosts.volumes["h2"] = {}
+        return told
+
+    (once := patch.object(hosts, "holdings", slowly)).start()
+    with pytest.raises(RpcError) as refused:
+        await world.call("removeVolume", "other", {"Volume": {"name": [f"h3/{DATA}"]}})
+    assert "waits to come back" in refused.value.faults[0].message
+
+
+async def test_a_removal_that_others_keep_overtaking_ends(world: World) -> None:
+    await two_copies(world)
+    with patch.object(world.view, "held_volumes", object), pytest.raises(RpcError, match="repeat later"):
+        await world.call("removeVolume", "one", {"Volume": {"name": [f"h2/{DATA}"]}})

@@ -85,7 +85,8 @@ def _another_stays(snapshot: Snapshot, at: At, going: Mapping[At, Volume]) -> bo
 
     def stays(host: str, name: str) -> bool:
         one = (snapshot.volumes_of(host) or {}).get(name)
-        return one is not None and one.network == volume.network and not one.unfinished and (host, name) not in going
+        goes = (host, name) in going or f"volume/{host}/{name}" in snapshot.reserved
+        return one is not None and one.network == volume.network and not one.unfinished and not goes
 
     return any(all(stays(host, one) for one in needed) for host in snapshot.holdings)
 
