@@ -16,6 +16,7 @@ from typing import TypeVar
 from agents.namespace import Namespace
 
 TLS_LIMIT = 49152  # bytes that one check reads of handshake and answer: a node that floods must not hold the agent
+TLS_STEPS = 128  # of one check: each may cost a thread, and a node may send byte by byte
 _NAME = re.compile(r"(?:[\w-]{1,63}\.)*[\w-]{1,63}")
 _T = TypeVar("_T")
 
@@ -45,7 +46,7 @@ class TlsWire(Wire):
 
     def __init__(self, connection: socket.socket, host: str, namespace: Namespace) -> None:
         super().__init__(connection)
-        self._namespace = namespace
+        self._namespace, self._steps = namespace, iter(range(TLS_STEPS))
         self._in, self._out, self._left = ssl.MemoryBIO(), ssl.MemoryBIO(), TLS_LIMIT
         name = _NAME.match(host)
         self._tls = _ANYBODY.wrap_bio(self._in, self._out, server_hostname=name[0] if name else None)
@@ -64,7 +65,7 @@ class TlsWire(Wire):
             return b""
 
     async def _drive(self, step: Callable[[], _T]) -> _T:
-        while True:
+        for _ in self._steps:
             try:
                 # The node chooses how long it takes to read its certificates. So that gets a thread of its own: in
                 # the event loop, or in a pool, it would hold up the checks of other nodes.
@@ -77,3 +78,4 @@ class TlsWire(Wire):
             if not (part := await super().receive(self._left)):
                 raise ConnectionAbortedError("it hung up in the handshake of TLS")
             self._left -= self._in.write(part)
+        raise ConnectionError(f"no answer within {TLS_STEPS} pieces of TLS")

@@ -14,6 +14,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from agents.health import Probe, Unhealthy, pauses, probe, refuses_ipv6, until_healthy
+from agents.health_wire import Wire
 from agents.namespace import Namespace
 from agents.spec import Health, _health
 from tests.waiting import PATIENCE
@@ -117,6 +118,14 @@ async def test_a_check_by_tls_reads_only_so_much(
 ) -> None:
     monkeypatch.setattr("agents.health_wire.TLS_LIMIT", 100)
     assert "within 100 bytes" in (await by_tls(here, context, 200)).answer
+
+
+async def test_a_node_that_drips_its_handshake_gets_no_thread_for_each_byte(
+    here: Namespace, context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    receive = Wire.receive
+    monkeypatch.setattr(Wire, "receive", lambda wire, _: receive(wire, 1))
+    assert "pieces of TLS" in (await by_tls(here, context, 200)).answer
 
 
 async def test_the_certificates_of_a_node_are_not_read_in_the_event_loop(
