@@ -27,7 +27,8 @@ def taken(
         try:
             return _said(read({name: value for name, value in shell.items() if name not in without}), secrets=secrets)
         except ComposeError as error:
-            return str(error)
+            # The fault alone: the hint that is added to it names each variable that is left out here.
+            return str(error.__cause__ if isinstance(error.__cause__, ComposeError) else error)
 
     whole = outcome(())
     needless: set[str] = set()

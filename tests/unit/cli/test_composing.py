@@ -308,3 +308,13 @@ def test_files_may_be_named_as_with_docker(ctl: Ctl, folder: Path) -> None:
     result = ctl("platform", "import", "--border", "edge", "--to", "-", "-f", "compose.yaml", "-f", "prod.yml")
     web = json.loads(result.stdout)["networks"]["web"]
     assert web["image"] == "caddy" and "exposedTo" in web
+
+
+def test_a_fault_comes_before_the_variables_of_the_shell_unless_it_shows_one(
+    ctl: Ctl, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TOKEN", "!?!")
+    (folder / "compose.yaml").write_text("services: {app: {image: a$UNSET, environment: [A=$TOKEN], prots: []}}")
+    assert "prots" in ctl("platform", "import").stderr
+    (folder / "compose.yaml").write_text("services: {app: {image: a, container_name: $TOKEN}}")
+    assert "--env TOKEN" in ctl("platform", "import").stderr
