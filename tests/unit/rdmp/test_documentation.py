@@ -9,6 +9,7 @@ from pathlib import Path
 
 from rdmp import coordinator_table, messages, participant_table
 from rdmp.limits import Limits
+from rdmp.rpc import NO_DESCRIPTORS
 
 ROOT = Path(__file__).parents[3]
 TEXT = (ROOT / "docs/rdmp.md").read_text()
@@ -52,4 +53,4 @@ def test_the_error_codes() -> None:
         r'"code": "([a-z_]+)"',
     )
     used = {code for pattern in patterns for code in re.findall(pattern, source)}
-    assert written == used | OF_ODYSSEYD
+    assert written == used | OF_ODYSSEYD | {NO_DESCRIPTORS}
