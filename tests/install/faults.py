@@ -91,9 +91,9 @@ FAULTS = (
         "a key of the wrong owner", "h1", "chown root: /etc/odyssey/pki/controller/key.pem",
         "chown odyssey-controller: /etc/odyssey/pki/controller/key.pem", "h1", "may not read .* -> chown -R odyssey-c",
     ),
-    Fault(
-        "a full disk", "h1", "mount -t tmpfs -o size=1m,uid=odyssey full /var/lib/odyssey", "umount /var/lib/odyssey",
-        "h1", "MiB are free for /var/lib/odyssey -> make room",
+    Fault(  # an odysseyd that runs would miss its store, and start again on the empty disk
+        "a full disk", "h1", "systemctl stop odysseyd; mount -t tmpfs -o size=1m,uid=odyssey full /var/lib/odyssey",
+        "umount /var/lib/odyssey; systemctl start odysseyd", "h1", "MiB are free for /var/lib/odyssey -> make room",
     ),
     Fault(
         "another router", "router", "ip link set eth1 address 02:cc:00:00:00:02",
