@@ -165,13 +165,10 @@ class Discovery:
         self._heard[at] = _Lately(other, now, full_at)
 
     def _take_answer(self, at: SwitchPort, answer: Answer, now: float, *, late: bool) -> None:
-        """Only its own host keeps a port in use: not another one, nor a machine, which may stand in any host.
-
-        An answer bears on the port at which it arrives, and never on the ports of the host that it names.
-        """
+        """Only its own host keeps a port in use; the ports of another one that is named stay as they are."""
         if (inventory := self.inventory()) is None:
             return
-        if (host := inventory.host_at(at)) is None or answer.host in ("", host.name):
+        if (host := inventory.host_at(at)) is None or _speaks_for(inventory, answer.host, host.name):
             self.liveness.hear(at, now, late=late)
             self._learn_cables(at, answer.others)
         elif answer.host in inventory.hosts:
@@ -242,6 +239,14 @@ class Discovery:
                 _log.warning("cabling: %s", text)
             self.publish("switch.cabling", {"wrong": sorted(wrong)})
             self._told = wrong
+
+
+def _speaks_for(inventory: Inventory, name: str, host: str) -> bool:
+    """Tell whether an answer under a name counts as that of a host.
+
+    Those of its machines, which are named after it, have to: many of them crowd its own out of the port's meter.
+    """
+    return name in ("", host) or (name.startswith(f"{host}-") and name not in inventory.hosts)
 
 
 def _named(inventory: Inventory, datapath_id: int, number: int) -> SwitchPort:

@@ -66,6 +66,7 @@ class Hypervisors:
         if any(network.keep for network in networks):
             able = self._together(pool, able)
         within = min(able, key=lambda name: ([crowd[one] for one in self._places(name)], self.rooms[name].used(), name))
+        # By this beginning the controller knows for whose cables a machine answers.
         names = (f"{within}-{pool.name}{number}" for number in itertools.count(1))
         machine = Machine(next(name for name in names if name not in self._taken), pool.name, within, pool.shape)
         self._taken.add(machine.name)

@@ -125,6 +125,8 @@ async def answered(discovery: Discovery, names: Mapping[str, list[str]]) -> set[
         pytest.param({"sw1:2": ["h3"], "sw2:2": []}, "", "sw1:2", id="the last way"),
         pytest.param({"sw1:2": ["new"]}, "sw1:2", "", id="a host of no inventory"),
         pytest.param({"sw1:2": ["h2", "h3", "h2-vm1"]}, "", "", id="a forger and a machine beside the agent"),
+        pytest.param({"sw1:2": ["h2-vm1"]}, "", "", id="machines crowd out their hypervisor"),
+        pytest.param({"sw1:2": ["h3-vm1", "h22-vm1"]}, "sw1:2", "", id="machines of others"),
         pytest.param({"sw1:2": ["old"], "sw2:2": ["old"]}, "", "", id="renamed"),
         pytest.param({"sw1:2": [""]}, "", "", id="an older agent"),
     ],
