@@ -3,7 +3,7 @@
 
 To shut the port takes the carrier from both ends: the host's kernel and the groups of the switches change over as if
 the cable had been pulled.  A port that is shut hears nothing, so it is opened again for a moment, after pauses that
-grow, and at once where the last other way has gone.
+grow, and at once where the last other way has gone or the inventory has followed the cable.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Closer:
             turn = self._turns.setdefault(port, _Turn(now))
             is_ours = port.number in inventory.ports(switch)
             is_missed = is_ours and self._cables.is_missed(inventory, port, self._ports.down())
-            if is_ours and now - turn.at < turn.pause and not is_missed:
+            if is_ours and now - turn.at < turn.pause and not is_missed and not self._is_followed(inventory, port):
                 continue
             await channel.close_ports([port.number], closed=False)
             self._ports.opened(port, tried=True)
@@ -69,5 +69,11 @@ class Closer:
             pause = min(GROWTH * before.pause, LAST_PAUSE) if before is not None and again else FIRST_PAUSE
             if await channel.close_ports([port.number], closed=True):
                 self._turns[port] = _Turn(now, pause)
+                if self._is_followed(inventory, port):
+                    self._cables.hear_intruder(port, "")  # it has had its trial, and is silent
                 why = "leads to another host" if port in self._cables.intruders() else "is dead in one direction"
                 _log.warning("%s is shut for %g s: its cable %s", port, pause, why)
+
+    def _is_followed(self, inventory: Inventory, port: SwitchPort) -> bool:
+        """Tell whether the host that answered in the place of another has been given the port since."""
+        return (host := inventory.host_at(port)) is not None and self._cables.intruders().get(port) == host.name

@@ -155,4 +155,4 @@ class Liveness:
 
     def is_missed(self, inventory: Inventory, closed: SwitchPort, down: Set[SwitchPort]) -> bool:
         """Tell whether no other way is left beside a port that is shut, which may work again by now."""
-        return not has_another(inventory, closed, down, down | self.dead())
+        return not has_another(inventory, closed, down, down | self.dead() | self.intruders().keys())

@@ -121,3 +121,26 @@ async def test_a_port_that_its_switch_has_opened_by_itself_is_shut_by_nobody(ben
     for _ in range(2 * int(FIRST_PAUSE)):
         await bench.round(DEAD)
     assert bench.watch.closed() == NONE and bench.watch.down() >= DEAD
+
+
+async def shut_for_minutes(bench: Bench) -> None:
+    for _ in range(200):
+        await bench.round(DEAD)
+    assert await bench.round(DEAD)
+
+
+async def test_a_port_is_tried_at_once_and_once_when_the_inventory_follows_its_cable(bench: Bench) -> None:
+    bench.cables.live.hear_intruder(SwitchPort("sw1", 1), "new")
+    await shut_for_minutes(bench)
+    hosts = dict(bench.cables.fabric.hosts)
+    hosts["new"] = replace(hosts.pop("h1"), name="new")
+    bench.cables.fabric = replace(bench.cables.fabric, hosts=hosts)
+    shut = [await bench.round(DEAD) for _ in range(20)]
+    assert not shut[0] and all(shut[TRIAL_LIMIT:])
+
+
+async def test_a_port_is_opened_when_the_other_one_of_its_host_gets_the_cable_of_another(bench: Bench) -> None:
+    await shut_for_minutes(bench)
+    bench.cables.live.hear_intruder(SwitchPort("sw2", 1), "h2")
+    shut = [await bench.round(DEAD | ports("sw2:1")) for _ in range(20)]
+    assert not any(shut[LIMIT:])
