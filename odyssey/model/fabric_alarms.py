@@ -232,7 +232,12 @@ def _without(sight: Sight, attached: Json, *, cut: bool) -> str:
     left = [key.removeprefix("port/") for key, port in sight.ports_to(attached["name"]) if port["up"]]
     if attached["kind"] == "switch" or not left:
         return ""
-    return f"{attached['name']} goes on over {named(left)}" + (", and has no cable to spare" if len(left) == 1 else "")
+    name, dead = attached["name"], dead_ends(sight)
+    wrong = (one for one in sight.cables if one["state"] == "wrong")
+    taken = {str(one.get("heard")) for one in wrong if not one["at"].startswith(f"{name} ")}
+    if not (sound := [port for port in left if port not in taken and f"port/{port}" not in dead]):
+        return f"{name} may be cut off, for the cable at {named(left)} is wrong or dead"
+    return f"{name} goes on over {named(sound)}" + (", and has no cable to spare" if len(sound) == 1 else "")
 
 
 def cables(sight: Sight) -> Iterator[Alarm]:
