@@ -102,7 +102,7 @@ FAULTS = (
     Fault(
         "the certificate of another host", "desk",
         f"ssh h2 mv {_PKI} pki; ssh h3 tar -C / -c {_PKI[1:]} | ssh h2 tar -C / -x; ssh h2 {_AGENT}",
-        f"ssh h2 'rm -r {_PKI}; mv pki {_PKI}; {_AGENT}'", "h1", "192.0.2.12 and 192.0.2.13 both have .* of h3",
+        f"ssh h2 'rm -r {_PKI}; mv pki {_PKI}; {_AGENT}'", "h1", "192.0.2.13 and 192.0.2.12 both have .* of h3",
     ),
     Fault(
         "an upgrade broke off", "h2", "dpkg --unpack dist/odyssey-agent_*.deb", "dist/install", "h2",
