@@ -393,7 +393,11 @@ class Drain(Living):
         [data] = await shop.world.nodes("db")
         async with shop.traffic() as traffic:
             command = await shop.world.start_ctl("host", "drain", data["host"], "--reason", "new memory")
-            await asyncio.sleep(3)
+
+            async def begun() -> bool:
+                return "draining" in (await shop.world.ctl("host", "ls")).out
+
+            await holds(begun, 60, "the drain does not begin")
             command.send_signal(signal.SIGINT)
             _, told = await command.communicate()
             shop.check(f"{data['node']} stays" in told.decode(), f"db is not named: {told.decode()}")
