@@ -230,9 +230,16 @@ class World:
             for host in self.lab.settings.hosts
         }
 
-    async def half_done(self) -> tuple[str, ...]:
-        """Everything that no committed decision explains (see `audit`)."""
-        return audit.half_done(await self.records(), await self.seen())
+    async def half_done(self, timeout: float = SETTLE_TIMEOUT) -> tuple[str, ...]:
+        """Everything that no committed decision explains (see `audit`).
+
+        A participant is brought up to date whenever it comes back, also after `settled`: that gets `timeout` seconds.
+        """
+        end, records = time.monotonic() + timeout, await self.records()
+        while any(one["id"].startswith("sync-") for one in records.open()) and time.monotonic() < end:
+            await asyncio.sleep(POLL)
+            records = await self.records()
+        return audit.half_done(records, await self.seen())
 
     async def kill(self, daemon: str) -> None:
         """SIGKILL a daemon."""

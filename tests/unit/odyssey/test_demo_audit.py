@@ -5,9 +5,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 from typing import Any
+from unittest.mock import AsyncMock
 
 from lab.demo.audit import Records, Seen, half_done
 from lab.demo.observe import SANDBOX, WORKLOAD, Container, Flow, classify, parse_flows
+from lab.demo.world import World
 
 
 def binding(switch: str, address: str) -> Flow:
@@ -128,3 +130,11 @@ def test_flow_entries_as_the_switch_prints_them() -> None:
     assert (pin.node_address, pin.packets, pin.age) == ("172.16.20.3", 3, 12.345)
     assert pin.rule == "table=0, priority=200,ip,in_port=1,nw_src=172.16.20.3 actions=goto_table:10"
     assert miss.node_address is None
+
+
+async def test_a_sync_is_half_done_only_if_it_does_not_end() -> None:
+    sync = {"id": "sync-names-1", "state": "committed", "finished": False}
+    syncing = replace(RECORDS, transactions=[*RECORDS.transactions, sync])
+    world = AsyncMock(records=AsyncMock(side_effect=[syncing, RECORDS, syncing]), seen=AsyncMock(return_value=SEEN))
+    assert await World.half_done(world) == ()
+    assert await World.half_done(world, 0) == ("transaction sync-names-1 is committed and not finished",)
