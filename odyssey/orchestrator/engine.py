@@ -31,7 +31,7 @@ from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.shares import require_room
 from odyssey.orchestrator.steps import StepRunner
 from odyssey.orchestrator.work import HALFWAY, OUTDATED, TOO_EARLY, UNSETTLED, End, Listener, MayHearOf, Work
-from odyssey.planning.goals import ApplyGoal, CloseGoal, Goal, NoVolumesGoal, RetireGoal, RevertGoal, plan
+from odyssey.planning.goals import ApplyGoal, CloseGoal, Goal, RetireGoal, RevertGoal, plan
 from odyssey.planning.participants import expected
 from odyssey.planning.steps import (
     CopyStep,
@@ -83,7 +83,6 @@ class Engine:
         self.ill: Mapping[str, str] = {}
         """Nodes that were not healthy at the last look, and why."""
         self._precedence = Precedence(view, calls, self.locks, self._commons, runner, limits)
-        self._removals = 0  # of volumes, that have ended
         self.take_failed = self._precedence.take_failed
         self.on_start: list[Callable[[Work], None]] = []
         self.on_end: list[Callable[[], None]] = []
@@ -292,7 +291,6 @@ class Engine:
             raise
         finally:
             self._running.pop(call_id, None)
-            self._removals += (work.call.goal or {}).get("kind") == NoVolumesGoal.kind
             await self.locks.release(call_id)
             for tell in self.on_end if work.call.transactions else ():
                 tell()
@@ -397,12 +395,12 @@ class Engine:
         """Plan, and take the plan's locks in the same step of the event loop; who is undoing may have them."""
         end = asyncio.get_running_loop().time() + self._limits.lock_wait
         while True:
-            removals = self._removals, self._view.held_volumes()
+            released = self._view.volumes_released
             goal, planned, snapshot = await self._plan(work)
-            if isinstance(goal, NoVolumesGoal) and removals != (self._removals, self._view.held_volumes()):
+            if goal.counts_on_copies and released != self._view.volumes_released:
                 if asyncio.get_running_loop().time() > end:
                     raise RpcError("busy", "other volumes were removed each time that hosts were asked; repeat later")
-                continue  # it may count on a copy that went after its host had answered
+                continue
             if work.superseded(self._view):  # to wait would cut off starts in the networks that this plan removes
                 return goal, planned, snapshot
             has_them = work.undoing and not work.outdated

@@ -79,6 +79,8 @@ class StateView:
         self.entries: dict[str, Entry] = {}
         self.given_up: dict[str, TxRecord] = {}
         """Transactions that somebody ended by `tx resolve`: kept for participants that come back late and ask."""
+        self.volumes_released = 0
+        """Grows when a transaction lets go of a volume: what its host has told of it before may be wrong by now."""
         self._unfinished: dict[str, Entry] = {}
         self._held: dict[str, str] = {}
         self._state = Snapshot()
@@ -116,6 +118,8 @@ class StateView:
         for name in objects:
             if self._held.get(name) == tx:
                 del self._held[name]
+                if name.startswith("volume/"):
+                    self.volumes_released += 1
 
     def apply(self, position: int, changes: Mapping[str, Mapping[str, Any] | None]) -> None:
         """Fold one decision."""
@@ -157,10 +161,6 @@ class StateView:
     def held(self, since: str = "") -> frozenset[str]:
         """Objects that unfinished transactions reserve, of those that were created since then (RFC 3339)."""
         return frozenset(name for name, tx in self._held.items() if self.entries[tx].created >= since)
-
-    def held_volumes(self) -> frozenset[str]:
-        """The volumes among them: their hosts may still tell of them, and remove them a moment later."""
-        return frozenset(name for name in self._held if name.startswith("volume/"))
 
     def counts(self) -> dict[str, int]:
         """How many transactions are kept, by how they stand."""

@@ -27,13 +27,17 @@ async def two_copies(world: World) -> Participants:
     return hosts
 
 
-async def test_a_removal_does_not_count_on_a_copy_that_went_while_a_host_was_slow(world: World) -> None:
+@pytest.mark.parametrize("ends", [False, True])
+async def test_a_removal_does_not_count_on_a_copy_that_went_while_a_host_was_slow(world: World, ends: bool) -> None:
     hosts = await two_copies(world)
+    if not ends:
+        world.runner.fate = lambda _: "open"
 
     async def slowly(needs: Needs) -> dict[str, Holdings]:
         once.stop()
         told = await hosts.holdings(needs)
-        assert (await world.call("removeVolume", "one", {"Volume": {"name": [f"h2/{DATA}"]}}))["state"] == "done"
+        answer = await world.call("removeVolume", "one", {"Volume": {"name": [f"h2/{DATA}"]}})
+        assert answer["state"] == ("done" if ends else "pending")
         hosts.volumes["h2"] = {}
         return told
 
@@ -64,7 +68,21 @@ async def test_nor_on_one_whose_removal_is_decided_and_not_carried_out(world: Wo
     assert "waits to come back" in refused.value.faults[0].message
 
 
+async def test_a_removal_that_its_host_does_not_confirm_holds_up_no_other(world: World) -> None:
+    hosts = await two_copies(world)
+    hosts.volumes["h3"] = {**hosts.volumes["h3"], "blog-db-1-data": Volume("blog-db-1", "blog/db", "/data")}
+    with patch.object(world.runner, "fate", lambda _: "open"):
+        assert (await world.call("removeVolume", "one", {"Volume": {"name": [f"h2/{DATA}"]}}))["state"] == "pending"
+    assert (await world.call("removeVolume", "other", {"Volume": {"name": ["h3/blog-db-1-data"]}}))["state"] == "done"
+
+
 async def test_a_removal_that_others_keep_overtaking_ends(world: World) -> None:
-    await two_copies(world)
-    with patch.object(world.view, "held_volumes", object), pytest.raises(RpcError, match="repeat later"):
+    hosts = await two_copies(world)
+    ask = hosts.holdings
+
+    async def overtaken(needs: Needs) -> dict[str, Holdings]:
+        world.view.volumes_released += 1
+        return await ask(needs)
+
+    with patch.object(hosts, "holdings", overtaken), pytest.raises(RpcError, match="repeat later"):
         await world.call("removeVolume", "one", {"Volume": {"name": [f"h2/{DATA}"]}})

@@ -26,6 +26,12 @@ class Goal(ABC):
     kind: ClassVar[str]
     places: ClassVar[bool] = True
     """Whether nodes may be started for it, so that hosts are asked what they have for them."""
+    counts_on_copies: ClassVar[bool] = False
+    """Whether it is planned anew if a volume went while hosts were asked; one that is still going is `reserved`.
+
+    The locks of a plan come too late for that. One that is taken before hosts are asked would have to last until each
+    has confirmed, so a host that dies in a removal would keep everybody else from removing anything.
+    """
     kinds: ClassVar[dict[str, type[Goal]]] = {}
 
     def __init_subclass__(cls) -> None:

@@ -26,6 +26,7 @@ class NoVolumesGoal(Goal):
     """These volumes (``h1/shop-db-1-data``) are gone, and so is their data."""
 
     kind = "noVolumes"
+    counts_on_copies = True
     volumes: tuple[str, ...]
 
     def plan(self, builder: Builder) -> Iterable[str]:
