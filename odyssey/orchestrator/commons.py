@@ -124,6 +124,17 @@ class Commons:
         with contextlib.suppress(TimeoutError):
             await self._locks.wait(min(left, self._limits.settle_interval))
 
+    async def settled(self, name: str) -> None:
+        """Wait until nobody changes an object. Raises RpcError `busy`."""
+        end = asyncio.get_running_loop().time() + self._limits.lock_wait
+        while self._locks.conflict([name]) is not None:
+            left = end - asyncio.get_running_loop().time()
+            if left <= 0:
+                text = f"{name} is still being changed after {self._limits.lock_wait:g} s; repeat later"
+                raise RpcError("busy", text)
+            with contextlib.suppress(TimeoutError):
+                await self._locks.wait(min(left, self._limits.settle_interval))
+
     def _remedy(self, work: Work, names: frozenset[str]) -> str:
         """What helps a call that has waited in vain: to repeat it does not, if it is the cure of what it waits for."""
         for record in () if work.confined else self._view.unfinished():

@@ -18,19 +18,20 @@ from typing import Any
 
 from odyssey.config import OrchestratorLimits
 from odyssey.model.holdings import Holdings
-from odyssey.model.naming import CONTROLLER, NETCONF, network_document, node_document
+from odyssey.model.naming import network_document, node_document
 from odyssey.model.snapshot import WISHES, Snapshot
 from odyssey.model.waits import Wait
 from odyssey.orchestrator.calls import Call, CallBook, is_joint
 from odyssey.orchestrator.commons import Commons
 from odyssey.orchestrator.discretion import discreet
+from odyssey.orchestrator.dry_run import preview
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.precedence import Precedence
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.shares import require_room
 from odyssey.orchestrator.steps import StepRunner
-from odyssey.orchestrator.work import HALFWAY, OUTDATED, TOO_EARLY, UNSETTLED, End, Listener, MayHearOf, Work
+from odyssey.orchestrator.work import HALFWAY, OUTDATED, UNSETTLED, End, Listener, MayHearOf, Work
 from odyssey.planning.goals import ApplyGoal, CloseGoal, Goal, RetireGoal, RevertGoal, plan
 from odyssey.planning.participants import expected
 from odyssey.planning.steps import (
@@ -72,6 +73,7 @@ class Engine:
         self.started = asyncio.get_running_loop().time()
         self.locks = LockTable(view.held)
         self._commons = Commons(view, self.locks, limits, self._running)
+        self.settled = self._commons.settled
         self.waits: Mapping[str, Wait] = {}
         """By network, why it is not as wanted yet although nobody works on it."""
         self.waited = Snapshot()
@@ -98,8 +100,9 @@ class Engine:
         """
         wish = handle(request)
         if request.get("options", {}).get("dryRun"):
-            planned = await self._planned(Work(Call(request["id"], "", subject, request), wish, may_hear_of))
-            return discreet(planned, self._view, may_hear_of)
+            dry = Work(Call(request["id"], "", subject, request), wish, may_hear_of)
+            _, planned, _ = await self._plan(dry)
+            return discreet(await preview(dry, planned, self.doing(), self._questions), self._view, may_hear_of)
         # Its document is written also if the caller leaves while the store is away; then it has to run.
         work = await asyncio.shield(self._accept(request, subject, wish, may_hear_of))
         return discreet(await work.watch(listener) if isinstance(work, Work) else work, self._view, may_hear_of)
@@ -161,17 +164,6 @@ class Engine:
         _log.info("%s: %s", call.id, answer["state"])
         return answer
 
-    async def settled(self, name: str) -> None:
-        """Wait until nobody changes an object. Raises RpcError `busy`."""
-        end = asyncio.get_running_loop().time() + self._limits.lock_wait
-        while self.locks.conflict([name]) is not None:
-            left = end - asyncio.get_running_loop().time()
-            if left <= 0:
-                text = f"{name} is still being changed after {self._limits.lock_wait:g} s; repeat later"
-                raise RpcError("busy", text)
-            with contextlib.suppress(TimeoutError):
-                await self.locks.wait(min(left, self._limits.settle_interval))
-
     def doing(self) -> dict[str, Wait]:
         """By network, the step of the call that holds it."""
         found = {}
@@ -216,21 +208,6 @@ class Engine:
             for tell in self.on_start:
                 tell(work)
         return self._running[call_id]
-
-    async def _planned(self, work: Work) -> Mapping[str, Any]:
-        _, planned, _ = await self._plan(work)
-        early = not planned.locks.isdisjoint(map(network_document, self.doing()))
-        shown = replace(planned, notes=(*planned.notes, TOO_EARLY)) if early else planned
-        entries, settings = await asyncio.gather(
-            *(self._questions.compiled(name, planned.document_changes(name)) for name in (CONTROLLER, NETCONF))
-        )
-        flows, values = entries or {}, settings or {}
-        return {
-            **work.workflow(shown, "planned", planned.index), "digest": planned.digest(),
-            "switches": flows.get("switches", {}), "notes": flows.get("notes", {}), "controller": entries is not None,
-            "settings": values.get("switches", {}), "netconf": settings is not None,
-            "refusals": [*flows.get("refusals", []), *values.get("refusals", [])],
-        }  # fmt: skip
 
     async def _snapshot(self, work: Work) -> Snapshot:
         """The state for a plan; an admission does not wait for what hosts have for new nodes. Raises PlanRefused."""
