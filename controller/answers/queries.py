@@ -142,16 +142,7 @@ class Queries:
         cables = self._discovery.cables(nics, attachments)
         counts = self._discovery.counts
         return {
-            "cables": [
-                {
-                    "at": str(cable.at),
-                    "state": cable.state,
-                    "expected": cable.expected,
-                    "heard": str(cable.heard) if cable.heard is not None else None,
-                    "text": cable.text,
-                }
-                for cable in cables
-            ],
+            "cables": [cable.to_json() for cable in cables],
             "faults": sum(cable.state in FAULTS for cable in cables),
             "frames": {name: getattr(counts, name) for name in ("ours", "forged", "other_devices", "malformed")},
         }

@@ -33,17 +33,26 @@ class Heard:
 
 
 @dataclass(frozen=True, slots=True)
+class Intruder:
+    """A host that answers at the port of another one, which is given up for that."""
+
+    host: str
+
+    def __str__(self) -> str:
+        return f"host {self.host}"
+
+
+@dataclass(frozen=True, slots=True)
 class Cable:
     """One end of a cable as the inventory has it and as it is.
 
-    ``expected`` is what should be at the other end, ``heard`` the switch port that speaks there, None where none does.
-    At a port that is given up because another host answers there, it is `host NAME`.
+    ``expected`` is what should be at the other end, ``heard`` who speaks there, None where nobody does.
     """
 
     at: SwitchPort | Nic
     state: State
     expected: str
-    heard: SwitchPort | str | None
+    heard: SwitchPort | Intruder | None
     mtu: int = 0
 
     @property
@@ -67,6 +76,12 @@ class Cable:
                 return f"the cable between {self.at} and {self.expected} loses frames, and is still used"
             case "down":
                 return f"{self.at} is down; the inventory says {self.expected}"
+
+    def to_json(self) -> dict[str, str | None]:
+        """Return it as in ``cabling`` of the schema ``fabric-answers``."""
+        heard = str(self.heard) if self.heard is not None else None
+        told = {"at": str(self.at), "state": self.state, "expected": self.expected, "heard": heard, "text": self.text}
+        return {**told, "intruder": self.heard.host} if isinstance(self.heard, Intruder) else told
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +141,7 @@ def _stations(inventory: Inventory, seen: Seen) -> Iterator[Cable]:
         intruder = inventory.hosts.get(seen.intruders.get(port, ""))
         if port in seen.dead and intruder is not None:
             if port not in intruder.ports:  # else the inventory has followed the cable
-                yield Cable(port, "wrong", owners[port], f"host {intruder.name}")
+                yield Cable(port, "wrong", owners[port], Intruder(intruder.name))
         else:
             yield Cable(port, "dead" if port in seen.dead else "lossy", owners[port], None)
     for port, other in seen.heard.items():

@@ -296,7 +296,7 @@ def dead_ends(sight: Sight) -> set[str]:
 
 def _is_given_up(cable: Json) -> bool:
     """A port at which another host answers is as good as dead to its own."""
-    return cable["state"] == "dead" or str(cable.get("heard")).startswith("host ")
+    return cable["state"] == "dead" or "intruder" in cable
 
 
 def _end(text: str) -> str:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from controller.cables.cabling import Cable, Intruder, Nic
 from controller.intent.fabric import SwitchPort
 from odyssey.model.alarm import Severity
 from odyssey.model.alarms import alarms_of
@@ -199,17 +200,17 @@ def test_a_wrong_cable_is_to_be_pulled_unless_its_port_is_shut() -> None:
     cable = {"at": "h2 eth0", "state": "wrong", "expected": "sw1:2", "text": "h2 eth0 is cabled to sw1:3"}
     (found,) = alarms_of(sight(cables=[cable]))
     assert "pull it" in found.remedy
-    port = cable | {"at": "sw1:2", "expected": "host h2 eth0", "heard": "host h3"}
+    port = Cable(SwitchPort("sw1", 2), "wrong", "host h2 eth0", Intruder("h3")).to_json()
     _, found = sorted(alarms_of(sight(cables=[cable, port])), key=lambda one: one.subject)
     assert "is shut" in found.remedy and "pull it" not in found.remedy
 
 
 def test_a_host_does_not_go_on_over_a_port_that_holds_the_cable_of_another() -> None:
-    def told(at: str, expected: str, heard: str) -> str:
-        cable = {"at": at, "state": "wrong", "expected": expected, "heard": heard, "text": "wrong"}
+    def told(at: SwitchPort | Nic, expected: str, heard: SwitchPort | Intruder) -> str:
+        cable = Cable(at, "wrong", expected, heard).to_json()
         found = alarms_of(sight(fabric=samples.report(down=(SwitchPort("sw2", 3),)), cables=[cable]))
         return next(alarm.text for alarm in found if alarm.subject == "port/sw2:3")
 
-    assert "h3 may be cut off" in told("sw1:3", "host h3 eth0", "host h2")
-    assert "h3 may be cut off" in told("h2 eth0", "sw1:2", "sw1:3")
-    assert "h3 goes on over sw1:3" in told("h2 eth0", "sw1:2", "sw1:1")
+    assert "h3 may be cut off" in told(SwitchPort("sw1", 3), "host h3 eth0", Intruder("h2"))
+    assert "h3 may be cut off" in told(Nic("h2", "eth0"), "sw1:2", SwitchPort("sw1", 3))
+    assert "h3 goes on over sw1:3" in told(Nic("h2", "eth0"), "sw1:2", SwitchPort("sw1", 1))
