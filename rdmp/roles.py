@@ -60,3 +60,11 @@ def name_fault(role: str, name: str) -> str | None:
         return f"the name {name} belongs to the role {owner}"
     others = {"one": "", "many": f", {role}-2 and so on"}.get(ROLES[role].named)
     return f"whoever has this role is named {role}{others}" if owner is None and others is not None else None
+
+
+def machine_prefix(hypervisor: str) -> str:
+    """Return how the name of each virtual machine of a host begins: ``h3-`` of ``h3-vm1``.
+
+    Controllers rely on it. They are told of no machine without nodes, whose agent answers on the host's cables too.
+    """
+    return f"{hypervisor}-"

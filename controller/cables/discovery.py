@@ -24,6 +24,7 @@ from controller.switches.channel import Channel, ChannelError
 from controller.switches.portwatch import PortWatch
 from rdmp import lldp
 from rdmp.lldp import Announcement, Answer, MalformedError
+from rdmp.roles import machine_prefix
 
 _log = logging.getLogger(__name__)
 
@@ -246,7 +247,8 @@ def _speaks_for(inventory: Inventory, name: str, host: str) -> bool:
 
     Those of its machines, which are named after it, have to: many of them crowd its own out of the port's meter.
     """
-    return name in ("", host) or (name.startswith(f"{host}-") and name not in inventory.hosts)
+    is_its_machine = name.startswith(machine_prefix(host)) and name not in inventory.hosts
+    return name == host or is_its_machine or not name  # older agents tell none
 
 
 def _named(inventory: Inventory, datapath_id: int, number: int) -> SwitchPort:

@@ -9,6 +9,7 @@ from odyssey.model.faults import fault
 from odyssey.model.inventory import Inventory
 from odyssey.model.machines import LABEL, Pool
 from odyssey.model.snapshot import Snapshot
+from rdmp.roles import machine_prefix
 from rdmp.texts import named
 from schemas import Fault
 
@@ -24,7 +25,7 @@ def pool_faults(inventory: Inventory, snapshot: Snapshot) -> Iterator[Fault]:
     for pool in inventory.pools.values():
         if snapshot.inventory is None or snapshot.inventory.pools.get(pool.name) != pool:  # else hosts may be lost
             yield from _pool_faults(pool, inventory)
-        stem = max((f"{host.name}-{pool.name}" for host in inventory.hypervisors(pool)), key=len, default="")
+        stem = max((machine_prefix(host.name) + pool.name for host in inventory.hypervisors(pool)), key=len, default="")
         if len(stem) + DIGITS > NAME_LIMIT:
             expected = f"shorter names of pool and hypervisor: {NAME_LIMIT - DIGITS} characters together"
             yield fault(f"$.pools.{pool.name}", stem, expected)

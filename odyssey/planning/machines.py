@@ -20,6 +20,7 @@ from odyssey.planning.builder import Builder
 from odyssey.planning.operations import ADD, Draft
 from odyssey.planning.placement import SPREAD, Room, kept_places, rooms
 from odyssey.planning.steps import PlanRefused
+from rdmp.roles import machine_prefix
 
 STOP_SECONDS = 60.0
 """How long a hypervisor waits for a machine to power off, unless it is configured otherwise."""
@@ -67,7 +68,7 @@ class Hypervisors:
             able = self._together(pool, able)
         within = min(able, key=lambda name: ([crowd[one] for one in self._places(name)], self.rooms[name].used(), name))
         # By this beginning the controller knows for whose cables a machine answers.
-        names = (f"{within}-{pool.name}{number}" for number in itertools.count(1))
+        names = (f"{machine_prefix(within)}{pool.name}{number}" for number in itertools.count(1))
         machine = Machine(next(name for name in names if name not in self._taken), pool.name, within, pool.shape)
         self._taken.add(machine.name)
         self._machines.append(machine)

@@ -33,6 +33,7 @@ from odyssey.settling import fabric, tasks
 from odyssey.settling.members import Documents, Json, Member, Unsettled, below
 from odyssey.settling.revisions import BY, described, first_path, has_image, is_made_from, revision_of, rollout_for
 from rdmp.records import TxRecord
+from rdmp.roles import machine_prefix
 
 STRAY = "the restored store has no place for it"
 _LATEST = "9999"
@@ -468,5 +469,5 @@ def _machines(store: Snapshot, agents: Mapping[str, Member]) -> dict[str, Machin
     """The machines in the journals of hypervisors, each of which speaks for its own alone."""
     told = ((host, one) for host, agent in agents.items() for one in below(agent.documents, "machine/").values())
     own = (Machine.parse(one["spec"]) for host, one in told if one["spec"]["within"] == host)
-    own = (one for one in own if one.name.startswith(f"{one.within}-"))
+    own = (one for one in own if one.name.startswith(machine_prefix(one.within)))
     return {one.name: one for one in own if store.machines.get(one.name, one).within == one.within}
