@@ -112,6 +112,12 @@ class Servers(ABC):
             return self._answers(member)
 
         wait_until(ready, READY_TIMEOUT, f"database server db{member + 1} answers", self.log(member), poll=ASK_POLL)
+        if str(self.data(member)) not in (line := processes.command_line(pid)):
+            self.kill(member)
+            raise LabError(
+                f"database server db{member + 1} runs as {line!r}, so no other process could find or end it: "
+                f"name {self.data(member)} in its arguments, and keep it from changing its title"
+            )
 
     def stop(self, member: int) -> None:
         """Shut a member down in good order; nothing if it does not run."""

@@ -6,7 +6,10 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from lab.databases import MongoDB
+from lab.shell import LabError
 from tests.databases import undertaker
 from tests.waiting import PATIENCE
 
@@ -21,3 +24,13 @@ def test_servers_and_their_folder_go_when_the_process_of_the_tests_is_killed(tmp
         undertaker(servers).communicate(timeout=PATIENCE)  # closes its input, as the kernel does for the dead
         assert not servers.directory.exists()
         assert server.wait(PATIENCE) == -servers.ABRUPT
+
+
+def test_a_server_that_others_would_not_find_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Redis changes its title. Who started it knows it all the same, so it would pass every test."""
+    monkeypatch.setattr(MongoDB, "_argv", lambda *_: ["sleep", str(PATIENCE)])
+    monkeypatch.setattr(MongoDB, "_answers", lambda *_: True)
+    servers = MongoDB(tmp_path, (27017,))
+    with pytest.raises(LabError, match="changing its title"):
+        servers.start(0)
+    assert servers.pid(0) is None
