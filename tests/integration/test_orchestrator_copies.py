@@ -29,6 +29,7 @@ async def two_copies(world: World) -> Participants:
 
 @pytest.mark.parametrize("ends", [False, True])
 async def test_a_removal_does_not_count_on_a_copy_that_went_while_a_host_was_slow(world: World, ends: bool) -> None:
+    world.be_patient()
     hosts = await two_copies(world)
     if not ends:
         world.runner.fate = lambda _: "open"
@@ -49,6 +50,7 @@ async def test_a_removal_does_not_count_on_a_copy_that_went_while_a_host_was_slo
 
 @pytest.mark.parametrize("ends", [False, True])
 async def test_nor_on_one_whose_removal_is_decided_and_not_carried_out(world: World, ends: bool) -> None:
+    world.be_patient()
     hosts = await two_copies(world)
     world.runner.fate = lambda _: "open"
     await world.call("removeVolume", "one", {"Volume": {"name": [f"h2/{DATA}"]}})
