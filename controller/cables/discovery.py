@@ -167,9 +167,9 @@ class Discovery:
 
     def _take_answer(self, at: SwitchPort, answer: Answer, now: float, *, late: bool) -> None:
         """Only its own host keeps a port in use; the ports of another one that is named stay as they are."""
-        if (inventory := self.inventory()) is None:
-            return
-        if (host := inventory.host_at(at)) is None or _speaks_for(inventory, answer.host, host.name):
+        if (inventory := self.inventory()) is None or (host := inventory.host_at(at)) is None:
+            return  # nobody owes an answer at a border: one that counted would make its silence a fault
+        if _speaks_for(inventory, answer.host, host.name):
             self.liveness.hear(at, now, late=late)
             self._learn_cables(at, answer.others)
         elif answer.host in inventory.hosts:

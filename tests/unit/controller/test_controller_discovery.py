@@ -74,6 +74,17 @@ def test_who_sends_an_announcement_back_need_not_do_so_for_ever() -> None:
     assert discovery.liveness.knows(FAR) and not discovery.liveness.knows(SwitchPort("sw1", 201))
 
 
+@pytest.mark.parametrize("number", [1, 101, 201], ids=["host", "trunk", "border"])
+def test_an_answer_counts_only_at_the_port_of_a_host(number: int) -> None:
+    fabric, at = inventory(), SwitchPort("sw1", number)
+    watch = PortWatch(lambda: fabric, lambda topic, data: None)
+    discovery = Discovery(lambda: fabric, lambda: True, lambda topic, data: None, watch, lambda name: True, 100.0)
+    heard = lldp.parse(discovery._signer.frame(1, 1, number, time.monotonic_ns() // 1_000_000))
+    assert heard is not None
+    discovery._received(at, lldp.answer(heard, bytes(6), "eth", host="h1"))
+    assert discovery.liveness.knows(at) is (number == 1)
+
+
 async def test_hosts_alone_get_a_beacon_before_the_announcements_that_tell_of_it() -> None:
     fabric, switch = inventory(), FakeSwitch(1)
     watch = PortWatch(lambda: fabric, lambda topic, data: None)
