@@ -99,6 +99,14 @@ INPUT_FILTER = f"""
     {_ARRIVES} ip6 saddr fe80::/10 meta l4proto != 58 counter drop
     {_ARRIVES} ether saddr {ONLY_ANSWERS.to_bytes(6).hex(":")} tcp flags & (syn | ack) == syn counter drop
 """
+# With IP_FREEBIND, which needs no capability, Linux sends IPv6 from any address, but IPv4 only from its own.
+# A switch with one table holds a sender to its subnet alone.
+OUTPUT_FILTER = f"""
+    add table ip6 odyssey_sender
+    add chain ip6 odyssey_sender output {{ type filter hook output priority filter; }}
+    flush chain ip6 odyssey_sender output
+    add rule ip6 odyssey_sender output oifname "{DEVICE}*" fib saddr type != local counter drop
+"""
 
 
 @dataclass(frozen=True, slots=True)

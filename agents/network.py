@@ -86,6 +86,10 @@ class Network:
         """Keep from a node errors that narrow its paths, mapped senders and false answers. Raises NetworkError."""
         await run_program(["nft", "--file", "-"], plan.INPUT_FILTER, namespace)
 
+    async def filter_output(self, namespace: Namespace) -> None:
+        """Let a node send IPv6 only from addresses that it has. Raises NetworkError."""
+        await run_program(["nft", "--file", "-"], plan.OUTPUT_FILTER, namespace)
+
     async def detach(self, namespace: Namespace) -> None:
         """Remove the NICs of a node that is going, so that its MAC is free at once. Raises NetworkError.
 

@@ -123,6 +123,11 @@ class Plugs:
                 await self._network.filter_input(namespace)
             except NetworkError as error:  # it serves all the same
                 _log.warning("node %s believes forged ICMP errors and answers: %s", plug.attachment.address, error)
+            if plug.attachment.address6 is not None:
+                try:  # apart, so that a kernel without nft_fib_ipv6 still has the other filter
+                    await self._network.filter_output(namespace)
+                except NetworkError as error:
+                    _log.warning("node %s can forge IPv6 senders behind one table: %s", plug.attachment.address, error)
 
     async def _leave(self, plug: _Plug, cleared: Namespace | None) -> None:
         """Let go of the namespace that is held; its NICs go too, unless it is the one that is `cleared` already."""

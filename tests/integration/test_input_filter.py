@@ -23,6 +23,7 @@ ip link set switch up
 ip addr add 192.0.2.1/24 dev fab1
 """
 MTU = 1300
+IP_FREEBIND = 15  # linux/in.h
 
 
 @pytest.fixture
@@ -93,3 +94,17 @@ async def test_what_may_only_answer_opens_no_connection(node: Namespace) -> None
 
     await Network("test").filter_input(node)
     assert await node.run(arriving) == {1, 2}
+
+
+async def test_a_node_sends_ipv6_only_from_addresses_that_it_has(node: Namespace) -> None:
+    def send(source: str) -> None:
+        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sender:
+            sender.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
+            sender.bind((source, 0))
+            sender.sendto(b"", ("2001:db8::1", 53))
+
+    await Network("test").filter_output(node)
+    await run_program(["ip", "-batch", "-"], "addr add fd00::2/128 dev fab0 nodad\nroute add ::/0 dev fab1\n", node)
+    await node.run(lambda: send("fd00::2"))
+    with pytest.raises(PermissionError):
+        await node.run(lambda: send("fd00::3"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Mapping, Sequence, Set
+from dataclasses import replace
 
 import pytest
 
@@ -72,6 +73,11 @@ class FakeNetwork(Network):
 
     async def filter_input(self, namespace: Namespace) -> None:
         self.filtered += 1
+        if self.fails:
+            raise NetworkError("nft is missing")
+
+    async def filter_output(self, namespace: Namespace) -> None:
+        self.said.append("filter output")
         if self.fails:
             raise NetworkError("nft is missing")
 
@@ -187,3 +193,11 @@ async def test_each_namespace_gets_the_filter_once_and_serves_without_it(
     network.fails = True
     await made.attach("a-b-2", PLAIN, True, HOLDER, here, {})
     assert network.said == ["attach"] and "believes forged ICMP errors and answers: nft is missing" in caplog.text
+
+
+async def test_a_node_with_ipv6_is_held_to_its_addresses_first_and_serves_if_that_fails(
+    network: FakeNetwork, here: Namespace, caplog: pytest.LogCaptureFixture
+) -> None:
+    network.fails = True
+    await plugs(network).attach("a-b-1", replace(PLAIN, address6="fd00::2"), True, HOLDER, here, {})
+    assert network.said == ["filter output", "attach"] and "can forge IPv6 senders" in caplog.text
