@@ -66,9 +66,9 @@ def settled(
         work.platforms()
     work.networks()
     work.nodes(tasks.successes(agents, records))
+    work.homes(max((record.seq for record in records), default=None))
     for key in work.state.networks:
         work.count(key)
-    work.homes(max((record.seq for record in records), default=None))
     work.downgrades()
     work.finish()
     return work.state, work.notes
@@ -339,7 +339,7 @@ class _Settling:
         admitted = {node.name for node in self.state.admitted(key)}
         waiting = {one.name for one in self.state.left_behind() if one.key == key and network.stateful}
         if self._adopt and len(admitted) != len(store.nodes_of(key, ADMITTED)):
-            count = len(admitted | waiting)
+            count = len(admitted | waiting | self._out_of_sight(key))
             if count > network.scale.max and not self.state.rollout(key).active:
                 declared = self._declared(key)
                 self._declare(key, {**declared, "scale": {**declared.get("scale", SCALE), "max": count}})
@@ -352,6 +352,12 @@ class _Settling:
             self.notes.append(f"weights of the nodes of {key} are those of the store")
         if (state := balanced(self.state, state)) != self.state.networks[key]:
             self._set({naming.network_document(key): state.document()})
+
+    def _out_of_sight(self, key: str) -> set[str]:
+        """Nodes that serve in the store, and whose data is on a host that is not heard: they may be lost with it."""
+        wanted = {node.name for node in self._store.admitted(key)}
+        unheard = self.state.inventory.hosts.keys() - self._agents.keys() if self.state.inventory else set()
+        return {one for one in wanted - self.state.nodes.keys() if self.state.networks[key].homes.get(one) in unheard}
 
     def _traces(self, seq: int | None) -> tuple[dict[str, Mapping[str, str]], dict[str, list[tuple[str, Json]]]]:
         """By network a host that each node's volumes have been on, and by node the notes of their use on each host."""

@@ -358,3 +358,17 @@ def test_a_switch_that_only_a_person_brings_back_is_told() -> None:
     old = (world := running()).state
     world.wish(wishes.set_maintenance("sw2", True))
     assert "sw2 stays out of use until: odysseyctl switch maintenance sw2 off" in settled(old, members(world))[1].notes
+
+
+@pytest.mark.parametrize("heard", [False, True])
+def test_a_node_whose_data_moved_to_a_host_that_is_not_heard_stays_wanted(heard: bool) -> None:
+    """Else `volume rm --unused` takes its data. A host that is heard and lacks it shows that it was scaled away."""
+    world = running(platform({"db": network(3, stateful={"volume": "/a"})}))
+    old, first = world.state, world.state.nodes["shop-db-1"].host
+    world.wish(wishes.scale_network("shop", "db", 0))
+    second = min({"h1", "h2"} - {first})
+    move = {"node": "shop-db-1", "network": "shop/db", "to": second, "seq": 10}
+    told = {name: one for name, one in members(world).items() if heard or name != second}
+    told[first] = Member({"left/shop-db-1": move, "volume/shop-db-1-data": {"used": "2026", "seq": 3}})
+    state = settled(old, told)[0].networks["shop/db"]
+    assert (state.count, list(state.returning)) == ((0, []) if heard else (1, ["shop-db-1"]))
