@@ -245,6 +245,8 @@ def volume_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
             yield f"{node.name} begins with an empty volume; the one before stays on {', '.join(hosts)}"
         elif hosts and node.name not in before.homes().get(node.key, {}):
             yield f"{node.name} starts with what it left on {node.host} at some time, which may not be its last data"
+        elif others := [host for host in hosts if host != node.host]:
+            yield f"{node.name} starts with its data on {node.host}, not with the old copy on {listed(others)}"
     for key, left in _left_behind(starting.values(), after, known).items():
         yield f"nodes of {key} start without volumes that they had before: {listed(left)}"
     for key in sorted({node.key for node in starting.values() if not before.nodes_of(node.key)}):
@@ -281,16 +283,21 @@ def _inherited(before: Snapshot, after: Snapshot, known: Mapping[At, Volume]) ->
 
 
 def _abandoned(before: Snapshot, after: Snapshot) -> Iterator[str]:
-    """What an update that begins leaves behind: without volumes of their own, nodes give way to ones of other names."""
+    """What an update that begins leaves behind.
+
+    Nodes with volumes of their own lose those that the revision drops; the others give way to ones of other names.
+    """
     for key, rollout in sorted(after.rollouts.items()):
-        network = after.network(key) if rollout.wanted != before.rollout(key).wanted else None
-        if network is None or network.own_paths:
+        network = after.made(key, rollout.wanted) if rollout.wanted != before.rollout(key).wanted else None
+        if network is None:
             continue
         left = {
             f"{node.host}/{name}": volume.path
             for node in before.nodes_of(key) if node.revision != rollout.wanted
             for name, volume in (before.volumes_of(node.host) or {}).items()
             if (volume.node, volume.network) == (node.name, key) and volume.path
+            if not network.own_paths
+            or (name in made(before, node).values() and not mounts(network, name, volume, after))
         }  # fmt: skip
         if left:
             text = f"new nodes of {key} begin without what the old ones wrote to {listed(sorted({*left.values()}))}"
@@ -300,7 +307,7 @@ def _abandoned(before: Snapshot, after: Snapshot) -> Iterator[str]:
 def _left_behind(starting: Iterable[NodeState], after: Snapshot, known: Mapping[At, Volume]) -> dict[str, list[str]]:
     """By network the volumes that starting nodes had and will not have, on another host or by another document.
 
-    Where a volume of its document begins empty, that is told by itself.
+    Where a volume of its document begins empty or has an old copy, that is told by itself.
     """
     found: dict[str, list[str]] = {}
     nodes = {node.name: node for node in starting}
@@ -310,8 +317,7 @@ def _left_behind(starting: Iterable[NodeState], after: Snapshot, known: Mapping[
         if node is None or network is None or volume.network not in (None, node.key):
             continue
         own = name in network.volumes(node.name).values()
-        # Of what an image declares there may be old copies on many hosts; of a volume of its own one is too many.
-        if not mounts(network, name, volume, after) or (host != node.host and own is ((node.host, name) in known)):
+        if not mounts(network, name, volume, after) or not (own or (node.host, name) in known):
             found.setdefault(node.key, []).append(f"{host}/{name}")
     return found
 

@@ -54,3 +54,12 @@ def test_whoever_removes_a_part_of_the_data_is_told() -> None:
     notes = stopped("/data /wal").wish(remove_volumes((wal,))).notes
     assert f"{NODE} will start with an empty /wal beside its old data in /data" in notes
     assert not stopped("/data /wal").wish(remove_volumes((data, wal))).notes
+
+
+@pytest.mark.parametrize(("paths", "told"), [("/dta /wal", True), ("/wal", True), ("/data /wal /more", False)])
+def test_an_update_names_the_volume_that_it_takes_from_a_node(paths: str, told: bool) -> None:
+    world = stopped("/data /wal")
+    world.reach(START)
+    made = world.wish(apply_platform(platform({"db": network(3, volumes={path: {} for path in paths.split()})})))
+    notes = [note for note in made.notes if "begin without what the old ones wrote" in note]
+    assert [note.rpartition(" stays in ")[2] for note in notes] == [f"h1/{volume_name(NODE, '/data')}"] * told
