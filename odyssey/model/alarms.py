@@ -195,6 +195,15 @@ def _is_waking(sight: Sight, key: str) -> bool:
     return empty and sight.wakes(key) and not any(_missing(sight, key))
 
 
+def _sleeps(sight: Sight, key: str) -> bool:
+    """Whether a network comes from 0 by itself: by a packet, or with the users that name it with a ratio."""
+    platform, name = key.split("/")
+    scale = _defined(sight, key).get("scale", {})
+    users = sight.documents.get(f"platform/{platform}", {}).get("networks", {}).values()
+    follows = any("ratio" in user.get("dependsOn", {}).get(one, {}) for user in users for one in (name, key))
+    return sight.wakes(key) or (follows and not scale.get("count", scale.get("min", 1)))
+
+
 def _serves(sight: Sight, key: str) -> bool:
     return any(node["phase"] == ADMITTED and not sight.trouble(node) for node in sight.nodes_of(key))
 
@@ -347,7 +356,7 @@ def _missing(sight: Sight, key: str) -> Iterator[Alarm]:
     at_once = max(1, _defined(sight, key).get("update", {}).get("maxUnavailable", 0))
     planned = changing and not wait.retry and not settled and wanted <= at_once
     if changing and not wait.retry:
-        if wait.cause in IN_WORK or ADMITTED in phases or not scale.get("min", 1):
+        if wait.cause in IN_WORK or ADMITTED in phases or _sleeps(sight, key):
             return
         if wait.text:  # a start that holds its network, as with volumes, keeps the reason from before
             wait = STARTING

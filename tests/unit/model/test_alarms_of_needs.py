@@ -65,3 +65,14 @@ def test_what_all_ill_nodes_need_is_suspected_although_its_check_passes() -> Non
     seen = needing({"app": ["db"], "db": []})
     seen.agents["h1"]["nodes"]["blog-app-1"]["healthy"] = False  # type: ignore[index]
     assert one(seen).remedy.startswith("see first whether blog/db, which it needs, answers")
+
+
+@pytest.mark.parametrize(("defined", "told"), [
+    ({"db": SLEEPER}, []),
+    ({"db": {"scale": SLEEPER["scale"]}}, ["critical"]),
+    ({"db": {"scale": SLEEPER["scale"]}, "web": {**SLEEPER, "dependsOn": {"db": {"ratio": 1}}}}, []),
+])  # fmt: skip
+def test_only_a_network_that_wakes_may_lack_its_first_node_without_an_alarm(defined: Json, told: list[str]) -> None:
+    state = documents() | {"platform/blog": {"networks": defined}, "network/blog/db": {"count": 1}}
+    found = alarms_of(sight(documents=state, held=frozenset({"node/blog-db-1"})))
+    assert [alarm.to_json()["severity"] for alarm in found] == told
