@@ -33,6 +33,9 @@ RETURN_RATE = 100
 """Questions a second for the world's names from an address by which a resolver of `forward` may hand them back."""
 CONNECTIONS = 100
 """By TCP and TLS, of one address."""
+ALL_CONNECTIONS = 12_000
+"""Of all clients, in equal shares for each address and port. Its unit lets dnsdist open 16,384 files; without a free
+one its checks fail, and it tells everybody SERVFAIL, by UDP too."""
 BACKEND_CONNECTIONS = 800
 """dnsdist opens one to PowerDNS for each question that waits, and keeps it. Its unit lets PowerDNS open 1,024 files."""
 _HEAD = "Made by `odysseyctl names setup`, which keeps it once it was changed. Then: systemctl restart"
@@ -150,10 +153,6 @@ max-signature-cache-entries=100000
 
 def dnsdist_conf(site: Site, places: Places) -> str:
     """Lua; all that is put in has been parsed as an address or a domain name."""
-    tls = f"'{places.certificate}', '{places.private_key}', {{provider='openssl', minTLSVersion='tls1.2'}}"
-    secure = [*(_at(one, TLS_PORT) for one in site.addresses), f"{places.loopback}:{CHECK_PORT}"]
-    plain = [f"{'add' if n else 'set'}Local('{_at(one, DNS_PORT)}')" for n, one in enumerate(site.addresses)]
-    listening = plain + [f"addTLSLocal('{one}', {tls})" for one in secure]
     # A view has one server: if one late check gave it up, all would be told SERVFAIL while it answers.
     check = f"checkName='{site.zone}.', checkType='SOA', maxCheckFailures=3"
     servers = [
@@ -174,7 +173,7 @@ def dnsdist_conf(site: Site, places: Places) -> str:
 -- {_HEAD} dnsdist@odyssey
 setSecurityPollSuffix('')
 setACL({{'0.0.0.0/0', '::/0'}})
-{newline.join(listening)}
+{newline.join(_listening(site, places))}
 setMaxTCPConnectionsPerClient({CONNECTIONS})
 -- `odysseyctl names check` asks in the name of any client
 setProxyProtocolACL({{'{HERE}/32'}})
@@ -200,6 +199,16 @@ addAction(AndRule({{TCPRule(false), MaxQPSIPRule({OUTSIDE_RATE}, 24, 56)}}), TCA
 addAction(makeRule('{site.zone}'), PoolAction('{OUTSIDE}'))
 addAction(AllRule(), refuse)
 """
+
+
+def _listening(site: Site, places: Places) -> list[str]:
+    share = f"maxConcurrentTCPConnections={ALL_CONNECTIONS // (2 * len(site.addresses))}"
+    tls = f"'{places.certificate}', '{places.private_key}', {{provider='openssl', minTLSVersion='tls1.2', {share}}}"
+    secure = [*(_at(one, TLS_PORT) for one in site.addresses), f"{places.loopback}:{CHECK_PORT}"]
+    plain = [
+        f"{'add' if n else 'set'}Local('{_at(one, DNS_PORT)}', {{{share}}})" for n, one in enumerate(site.addresses)
+    ]
+    return plain + [f"addTLSLocal('{one}', {tls})" for one in secure]
 
 
 def _prefer_resolving(site: Site) -> str:

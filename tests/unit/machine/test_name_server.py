@@ -63,6 +63,13 @@ def test_one_client_cannot_take_all_connections_of_powerdns(view: str) -> None:
     assert 4 * CONNECTIONS < int(settings.get("max-tcp-connections", 20)) < 1024
 
 
+def test_many_clients_cannot_take_all_files_of_dnsdist() -> None:
+    """Without a free one it takes its servers for down (pdns 8100)."""
+    lines = dnsdist_conf(site_of(TOLD), Places()).splitlines()
+    public = [line for line in lines if "Local(" in line and f":{CHECK_PORT}'" not in line]
+    assert ["maxConcurrentTCPConnections=3000}" in line for line in public] == [True] * 4
+
+
 def test_a_question_that_a_resolver_hands_back_does_not_go_round_for_ever() -> None:
     text = dnsdist_conf(site_of(TOLD | {"forward": "10.0.0.1"}), Places())
     before = text.partition("PoolAction('world')")[0]
