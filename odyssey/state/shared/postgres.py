@@ -39,6 +39,7 @@ SELECT pg_is_in_recovery(), set_config('lock_timeout', %(timeout)s, false),
 # libpq believes what it is told when it connects, and PgBouncer tells for ever what its first connection heard.
 _POSING = "is a replica, but was announced as the primary; after a failover restart every pooler, or use none"
 _HIDDEN = "row level security hides odyssey_head; for each table odyssey_*: ALTER TABLE ... DISABLE ROW LEVEL SECURITY"
+_KEYLESS = "where odyssey_entry, odyssey_audit or odyssey_snapshot lacks its key: ALTER TABLE ... ADD PRIMARY KEY (n)"
 # IF NOT EXISTS alone fails when two come at once.
 _CREATE = """
 SELECT pg_advisory_xact_lock(7420);
@@ -163,6 +164,8 @@ def _translated(error: Exception) -> AwayError:
         return AwayError(f"{text}: an earlier commit waits for a synchronous replica, or somebody locks odyssey_head")
     if isinstance(error, psycopg.errors.UndefinedTable):
         return AwayError(f"{text}; {EMPTIED}")
+    if isinstance(error, psycopg.errors.InvalidColumnReference):  # keys come last in a dump, which may be cut off
+        return AwayError(f"{text}; {_KEYLESS}")
     refusals = (DiskFull, OutOfMemory, ProgramLimitExceeded, DataError)
     # A server that panics over its write-ahead log may find the commit there when it is back.
     certain = isinstance(error, refusals) and error.diag.severity_nonlocalized in ("ERROR", None)
@@ -212,6 +215,7 @@ class Postgres(Database):
         ))  # fmt: skip
 
     async def probe(self) -> None:
+        await self.append(Entry(0, "", "", ""))  # follows no head, but needs the keys and rights that the leader does
         await self._quick.run("UPDATE odyssey_head SET n = n")
 
     def tls_servers(self) -> Sequence[TlsServer]:
