@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from collections.abc import AsyncIterator
 
 import pytest
@@ -10,11 +12,12 @@ import pytest
 from lab.databases import PostgreSQL
 from odyssey.state.shared.database import AwayError, Entry, Position
 from odyssey.state.shared.postgres import Postgres
-from tests.waiting import PATIENCE
+from tests.waiting import PATIENCE, until
 
 
 @pytest.fixture
-async def database(postgresql: PostgreSQL) -> AsyncIterator[Postgres]:
+async def database(postgresql: PostgreSQL, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Postgres]:
+    monkeypatch.setattr("odyssey.state.shared.postgres._LOGIN_SECONDS", PATIENCE)
     made = Postgres(postgresql.fresh(), lambda: None, PATIENCE)
     await made.create()
     yield made
@@ -30,3 +33,41 @@ async def test_a_lost_key_is_told_with_its_cure_and_not_blamed_on_the_leader(dat
     await database.probe()
     assert await database.head() == Position(0, "")
     assert await database.append(Entry(1, "a", "", "{}"))
+
+
+async def test_a_missing_entry_is_told_until_a_snapshot_covers_it(database: Postgres) -> None:
+    """Only an odysseyd that starts would notice it (synapse 12147)."""
+
+    async def told() -> bool:
+        return any("rows of the log are missing" in risk for risk in await database.risks())
+
+    for entry in (Entry(1, "a", "", "{}"), Entry(2, "b", "a", "{}"), Entry(3, "c", "b", "{}")):
+        assert not await told()
+        await database.append(entry)
+    await database._quick.run("DELETE FROM odyssey_entry WHERE n = 2")
+    assert await told()
+    await database.save(Position(3, "c"), b"state", 1)
+    assert not await told()
+
+
+async def test_a_replica_that_refuses_the_login_is_told(postgresql: PostgreSQL, database: Postgres) -> None:
+    """Else the store is away after the next failover (CrunchyData/postgres-operator 1637)."""
+    replica = postgresql.replica()
+    file, pid = postgresql.data(replica) / "pg_hba.conf", postgresql.pid(replica)
+
+    async def becomes(rules: str, refusals: int) -> None:
+        assert pid is not None
+        file.write_text(rules)
+        os.kill(pid, signal.SIGHUP)
+
+        async def holds() -> bool:
+            told = [risk for risk in await database.risks() if "cannot sign in" in risk]
+            return [f":{postgresql.ports[replica]}," in one and "pg_hba" in one for one in told] == [True] * refusals
+
+        await until(holds)
+
+    before = file.read_text()
+    try:
+        await becomes(f"host all all all reject\n{before}", 1)
+    finally:
+        await becomes(before, 0)

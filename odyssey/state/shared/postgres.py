@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import os
 import re
 import socket
@@ -23,6 +22,7 @@ from odyssey.state.store import TlsServer
 
 Rows = list[tuple[Any, ...]]
 _PORT = 5432
+_LOGIN_SECONDS = 2.0  # at each server; `doctor` waits 3 s for all risks
 _SSL_REQUEST = struct.pack("!II", 8, 80877103)  # PostgreSQL's protocol, "SSL Session Encryption"
 _DEFAULTS = {
     "sslmode": "verify-full", "target_session_attrs": "read-write", "application_name": "odysseyd",
@@ -75,7 +75,14 @@ older AS (DELETE FROM odyssey_snapshot WHERE n < (SELECT n FROM saved))
 DELETE FROM odyssey_entry WHERE n < %(kept)s AND EXISTS (SELECT FROM saved)
 """
 _RISKS = """
+WITH needed AS (
+    SELECT head.n AS newest, (
+        SELECT coalesce(max(n), 1) FROM odyssey_snapshot JOIN odyssey_entry USING (n, id) WHERE n <= head.n) AS oldest
+    FROM odyssey_head AS head)
 SELECT risk FROM (VALUES
+    (EXISTS (SELECT FROM needed WHERE newest - oldest >= (
+            SELECT count(*) FROM odyssey_entry WHERE n BETWEEN oldest AND newest)),
+        'rows of the log are missing, so no odysseyd can start; restart none until the next snapshot ends this'),
     (current_setting('fsync') = 'off', 'fsync is off, so a power cut can lose any commit'),
     (current_setting('synchronous_standby_names') = '',
         'synchronous_standby_names is empty, so the last commits are lost with this server'),
@@ -178,6 +185,13 @@ def _each_server(text: str) -> str:
     return "; ".join(f"{host}{'' if port == 'None' else f':{port}'}: {why}" for host, port, why in found)
 
 
+def _servers(said: Mapping[str, Any]) -> list[dict[str, str]]:
+    """The parameters that name each server; a single port counts for all."""
+    lists = {key: str(said[key]).split(",") for key in ("host", "hostaddr", "port") if key in said}
+    count = max(map(len, lists.values()), default=0)
+    return [{key: values[n % len(values)] for key, values in lists.items()} for n in range(count)]
+
+
 class Postgres(Database):
     """Two connections: no snapshot and no reader of the audit log holds up a commit."""
 
@@ -193,6 +207,7 @@ class Postgres(Database):
         def parameters() -> dict[str, Any]:
             return {**self._said, "password": password()}
 
+        self._parameters = parameters
         self._bulk = _Connection(parameters, BULK * timeout, lambda: None)
         self._quick = _Connection(parameters, timeout, self._bulk.cut)  # neither stays with a server that has gone
 
@@ -219,16 +234,30 @@ class Postgres(Database):
         await self._quick.run("UPDATE odyssey_head SET n = n")
 
     def tls_servers(self) -> Sequence[TlsServer]:
-        hosts = str(self._said.get("host", "")).split(",") if self._said["sslmode"] != "disable" else []
-        ports = itertools.cycle(str(self._said.get("port", "")).split(","))  # a single one counts for all hosts
+        servers = _servers(self._said) if self._said["sslmode"] != "disable" else []
         return [
             TlsServer(host, int(port) if port.isdecimal() else _PORT, _SSL_REQUEST, b"S")
-            for host, port in zip(hosts, ports, strict=False)
+            for host, port in ((one.get("host"), one.get("port", "")) for one in servers)
             if host and not host.startswith(("/", "@"))  # else it is a Unix socket
         ]
 
     async def risks(self) -> Sequence[str]:
-        return [f"PostgreSQL: {risk}" for (risk,) in await self._bulk.run(_RISKS)]
+        risks = [risk for (risk,) in await self._bulk.run(_RISKS)]
+        if len(servers := _servers(self._said)) > 1:
+            risks += await asyncio.gather(*map(self._refusal, servers))
+        return [f"PostgreSQL: {risk}" for risk in risks if risk]
+
+    async def _refusal(self, server: Mapping[str, str]) -> str | None:
+        """Neither pg_hba.conf nor a certificate is replicated, and nothing else tries a replica before a failover."""
+        try:
+            parameters = {**self._parameters(), **server, "target_session_attrs": "any"}
+            async with asyncio.timeout(_LOGIN_SECONDS):
+                await (await psycopg.AsyncConnection.connect(**parameters)).close()
+        except (psycopg.Error, OSError) as error:
+            why = str(error).partition("\n")[0].split("failed: ", 2)[-1] or f"no answer within {_LOGIN_SECONDS:g} s"
+            name = f"{server.get('host') or server.get('hostaddr')}:{server.get('port') or _PORT}"
+            return f"the leader cannot sign in at {name}, as it has to after a failover: {' '.join(why.split())}"
+        return None
 
     async def entries(self, first: int, limit: int) -> Sequence[Entry]:
         return [Entry(*row) for row in await self._quick.run(_ENTRIES, first=first, limit=limit)]
