@@ -22,6 +22,7 @@ PORTS_LIMIT = 1000
 _PORT = re.compile(r"(?:(?:(?:\[([^]]*)\]|([^:]*)):)?([\d-]*):)?(\d+(?:-\d+)?)(?:/(\w+))?", re.ASCII)
 _SIZE = re.compile(r"([\d.]+)\s*([kmgt]?)i?b?", re.IGNORECASE | re.ASCII)
 _SPAN = re.compile(r"([\d.]+)(h|ms|m|us|µs|ns|s)", re.ASCII)
+_ZERO = re.compile(r"0[0.]*\s*[a-z]*", re.IGNORECASE)
 _SECONDS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
 _PLACES = ("/", ".", "~")
 
@@ -52,10 +53,22 @@ def is_bound(options: Mapping[str, Any]) -> bool:
 
 def seconds(value: Any) -> float:
     """A duration such as ``1m30s``. Raises ValueError."""
+    if text(value) == "0":  # the one duration that needs no unit in Go
+        return 0.0
     spans = _SPAN.findall(text(value))
     if not spans or "".join(count + unit for count, unit in spans) != text(value):
         raise ValueError(f"{text(value)!r} is no duration such as 1m30s")
     return sum(float(count) * _SECONDS[unit] for count, unit in spans)
+
+
+def is_zero(value: Any) -> bool:
+    """Whether a number, size or duration is 0, which Docker takes for a limit or a time of a check that is not said."""
+    return _ZERO.fullmatch(text(value).strip()) is not None
+
+
+def nonzero(values: Mapping[str, Any]) -> Json:
+    """Those of these settings that are not 0."""
+    return {name: value for name, value in values.items() if not is_zero(value)}
 
 
 def mebibytes(value: Any) -> int:
