@@ -24,7 +24,9 @@ SCHEMES = {
 }  # fmt: skip
 """Ports of addresses that name none (https://www.iana.org/assignments/service-names-port-numbers)."""
 HOST_VARIABLE = re.compile(r"HOST(NAME)?$|SERVER$|ADDRESS$|ADDR$", re.IGNORECASE)
-_NO_HOST = re.compile(r"(NAME|USER|USERNAME|LOGIN|PASS|PASSWORD|PASSWD|PW|DB|DATABASE|TYPE|SCHEMA|KEY|SECRET)$", re.I)
+_NO_HOST = re.compile(
+    r"^COMPOSE_PROFILES$|(NAME|USER|USERNAME|LOGIN|PASS|PASSWORD|PASSWD|PW|DB|DATABASE|TYPE|SCHEMA|KEY|SECRET)$", re.I
+)
 """Variables whose value may be called like a service without meaning it."""
 _CHORE = re.compile(r"(?<![a-z])(cron(d|jobs?)?|supercronic|backups?)(?![a-z])", re.IGNORECASE)
 _DUMP = re.compile(r"\b(pg_|mysql|mariadb-|mongo)dump")

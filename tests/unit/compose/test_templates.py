@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.compose.support import service
+from tests.unit.compose.support import networks, service
 
 
 @pytest.mark.parametrize(
@@ -25,3 +25,8 @@ def test_zero_is_as_if_nothing_were_said(zero: str, unsaid: str) -> None:
 def test_a_fraction_and_no_time_to_stop_are_meant() -> None:
     assert service("mem_limit: 0.25g")["resources"] == {"memoryMiB": 256}
     assert service("stop_grace_period: '0'")["stopGrace"] == 0
+
+
+def test_profiles_that_are_called_like_services_open_nothing() -> None:
+    text = "services: {db: {image: postgres}, web: {image: a, depends_on: [db]}, css: {image: b, env_file: .env}}"
+    assert "dependsOn" not in networks(text, _env="COMPOSE_PROFILES=db,web")["css"]
