@@ -262,8 +262,11 @@ def _about_files(project: Project) -> Iterator[Note]:
     for name, profiles in project.inactive.items():
         text = f"left out: it waits for the profile {', '.join(profiles)} (--profile)"
         yield Note(Kind.CHANGED, f"services.{name}", project.place("services", name), text)
-    for name in project.unset:
-        yield Note(Kind.GUESSED, name, project.place(), "this variable is not set, and stands for nothing")
+    for name, place in dict(project.unset).items():
+        if name:
+            yield Note(Kind.GUESSED, name, place, "this variable is not set, and stands for nothing")
+    text = "it and the word behind it are left out, as a variable that is not set; a dollar sign itself is written $$"
+    yield from (Note(Kind.GUESSED, "$", place, text) for name, place in project.unset if not name)
     for part, text in _DECLARED.items():
         for name, said in project.resources[part].items():
             if keys := _said(said):

@@ -13,7 +13,7 @@ from odyssey.compose import checking, shapes
 from odyssey.compose.errors import ComposeError, Place, refuse
 from odyssey.compose.files import File, Folder, Look
 from odyssey.compose.merging import merged, without
-from odyssey.compose.variables import environment_file, substituted
+from odyssey.compose.variables import Unset, environment_file, noting, substituted
 from odyssey.compose.yamltext import Path, Tree, parse
 
 USUAL = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
@@ -39,8 +39,8 @@ class Project:
     places: Mapping[Path, Place]
     inactive: Mapping[str, Sequence[str]]
     """Services that wait for a profile, and for which."""
-    unset: Sequence[str]
-    """Variables that nobody set, and that stand for nothing."""
+    unset: Sequence[tuple[str, Place]]
+    """Variables that nobody set, and that stand for nothing; without a name where that may be part of a password."""
 
     def place(self, *path: str) -> Place:
         """Where something was said last."""
@@ -72,19 +72,21 @@ def read(
     `environment` are the variables of the process, which count before those of `env_files`, or else of ``.env``.
     """
     env_files = env_files or [one for one in environment.get("COMPOSE_ENV_FILES", "").split(",") if one]
+    unset: Unset = set()
     if not files:
-        environment = _variables(env_files, "", look, environment)
+        environment = _variables(env_files, "", look, environment, unset)
         listed = environment.get("COMPOSE_FILE", "").split(environment.get("COMPOSE_PATH_SEPARATOR") or ":")
         files = [one for one in listed if one] or usual_files("", look)
     folder = posixpath.dirname(files[0])
-    variables = _variables(env_files, folder, look, environment)
-    reader = _Reader(look, variables)
+    variables = _variables(env_files, folder, look, environment, unset)
+    reader = _Reader(look, variables, unset=unset)
     try:
         found = reader.files(files, folder)
     except ComposeError as error:
-        if not reader.unset:
+        if not unset:
             raise
-        text = f"variables that are not set may be the cause ({', '.join(sorted(reader.unset))}): write them into .env"
+        names = {name or f"a $ in {place}" for name, place in unset}
+        text = f"variables that are not set may be the cause ({', '.join(sorted(names))}): write them into .env"
         raise ComposeError(*error.faults, (Place(files[0]), text)) from error
     base = posixpath.basename(posixpath.abspath(folder) if folder else variables.get("PWD", "")) or "project"
     called = name or variables.get("COMPOSE_PROJECT_NAME") or str(found.get("name") or base)
@@ -96,11 +98,11 @@ def read(
             inactive[key] = needed
         else:
             place = reader.places.get(("services", key, "env_file"), Place(files[0]))
-            services[key] = {**service, "environment": _environment(service, look, variables, place)}
+            services[key] = {**service, "environment": _environment(service, look, variables, place, unset)}
     resources = {part: {key: item or {} for key, item in (found.get(part) or {}).items()} for part in _RESOURCES}
     cleaned = _NO_NAME.sub("", called.lower()).lstrip("_-") or "project"
     project = Project(
-        cleaned, services, resources, variables, {(): Place(files[0]), **reader.places}, inactive, sorted(reader.unset)
+        cleaned, services, resources, variables, {(): Place(files[0]), **reader.places}, inactive, sorted(unset)
     )
     if not services:
         first = next(iter(inactive.values()))[0]
@@ -109,31 +111,35 @@ def read(
     return project
 
 
-def _variables(env_files: Sequence[str], folder: str, look: Look, environment: Mapping[str, str]) -> dict[str, str]:
+def _variables(
+    env_files: Sequence[str], folder: str, look: Look, environment: Mapping[str, str], unset: Unset
+) -> dict[str, str]:
     """`environment`, and below it what the files say, the later ones on top; without any, ``.env`` of the folder."""
     found: dict[str, str] = {}
     for path in env_files or [posixpath.join(folder, ".env")]:
         if env_files and not (isinstance(file := look(path), File) and file.content is not None):
             raise ComposeError((Place(path), "is not there, or cannot be read"))
-        found |= _dotenv(path, look, {**found, **environment})
+        found |= _dotenv(path, look, {**found, **environment}, unset)
     return {**found, **environment}
 
 
-def _dotenv(path: str, look: Look, environment: Mapping[str, str]) -> dict[str, str]:
+def _dotenv(path: str, look: Look, environment: Mapping[str, str], unset: Unset) -> dict[str, str]:
     found = look(path)
     if not isinstance(found, File) or found.content is None:
         return {}
-    return environment_file(found.content.decode(errors="replace"), path, environment)
+    return environment_file(found.content.decode(errors="replace"), path, environment, unset)
 
 
-def _environment(service: Json, look: Look, variables: Mapping[str, str], place: Place) -> dict[str, str]:
+def _environment(service: Json, look: Look, variables: Mapping[str, str], place: Place, unset: Unset) -> dict[str, str]:
     """The variables of a service: its files, then what stands in the compose file; a bare name takes the value here."""
     found: dict[str, str] = {}
     for entry in service.get("env_file", ()):
         file = look(entry["path"])
         if isinstance(file, File) and file.content is not None:
             text = file.content.decode(errors="replace")
-            found |= environment_file(text, entry["path"], {**found, **variables}, raw=entry.get("format") == "raw")
+            found |= environment_file(
+                text, entry["path"], {**found, **variables}, unset, raw=entry.get("format") == "raw"
+            )
         elif shapes.flag(entry.get("required", True)):
             raise ComposeError((place, f"env_file: {entry['path']} is not there, or cannot be read"))
     for name, value in service.get("environment", {}).items():
@@ -151,7 +157,7 @@ class _Reader:
     look: Look
     variables: Mapping[str, str]
     places: dict[Path, Place] = field(default_factory=dict)
-    unset: set[str] = field(default_factory=set)
+    unset: Unset = field(default_factory=set)
     chain: tuple[str, ...] = ()
     """Files that include each other, to this one."""
 
@@ -197,7 +203,7 @@ class _Reader:
         if not isinstance(value, str) or "$" not in value:
             return value
         try:
-            return substituted(value, self.variables, self.unset.add)
+            return substituted(value, self.variables, noting(self.unset, tree.place(path)))
         except ValueError as error:
             raise ComposeError((tree.place(path), str(error))) from error
 
@@ -230,7 +236,7 @@ class _Reader:
         files = [self._path(name, folder) for name in shapes.listed(long.get("env_file") or [])]
         variables = dict(self.variables)
         for name in files or [posixpath.join(inner, ".env")]:
-            variables = {**_dotenv(name, self.look, variables), **variables}
+            variables = {**_dotenv(name, self.look, variables, self.unset), **variables}
         reader = _Reader(self.look, variables, self.places, self.unset, (*self.chain, tree.file))
         return reader.files(names, inner)
 

@@ -10,7 +10,9 @@ from odyssey.compose.errors import ComposeError, Place
 
 Variables = Mapping[str, str]
 Missing = Callable[[str], None]
-"""Is told the name of a variable that nobody set, and that has no default."""
+"""Is told the name of a variable that nobody set, and that has no default; "" where it may be part of a password."""
+Unset = set[tuple[str, Place]]
+"""Such names, and where each stands."""
 
 LONGEST, DEEPEST = 1 << 20, 32
 """Characters of a value, and braces inside each other: a few lines could ask for all memory."""
@@ -36,7 +38,8 @@ def substituted(text: str, variables: Variables, missing: Missing = lambda _: No
             parts.append(_braced(text[dollar + 2 : end], variables, missing))
             at = end + 1
         elif name := _NAME.match(text, dollar + 1):
-            parts.append(_value(name[0], variables, missing))
+            meant = name[0].isupper() and not text[dollar - 1 : dollar].isalnum()
+            parts.append(_value(name[0], variables, missing if meant else lambda _: missing("")))
             at = name.end()
         else:  # a dollar sign before anything else is one
             parts.append("$")
@@ -55,14 +58,14 @@ def _closing(text: str, start: int) -> int:
             raise ValueError(f"variables are nested more than {DEEPEST} deep")
         if depth == 0:
             return at
-    raise ValueError(f"{text[start - 1 :]!r} has no closing brace; a dollar sign itself is written $$")
+    raise ValueError("a ${ has no closing brace; a dollar sign itself is written $$")
 
 
 def _braced(inner: str, variables: Variables, missing: Missing) -> str:
     name = _NAME.match(inner)
     operator = _OPERATOR.match(inner, name.end()) if name else None
     if name is None or (operator is None and name.end() < len(inner)):
-        raise ValueError(f"'${{{inner}}}' is no variable; a dollar sign itself is written $$")
+        raise ValueError("what stands in ${...} is no variable; a dollar sign itself is written $$")
     if operator is None:
         return _value(name[0], variables, missing)
     value, rest = variables.get(name[0]), inner[operator.end() :]
@@ -84,7 +87,12 @@ def _value(name: str, variables: Variables, missing: Missing) -> str:
     return variables.get(name, "")
 
 
-def environment_file(text: str, file: str, outer: Variables, *, raw: bool = False) -> dict[str, str]:
+def noting(unset: Unset, place: Place) -> Missing:
+    """What adds to `unset` the variables that are missed at one place."""
+    return lambda name: unset.add((name, place))
+
+
+def environment_file(text: str, file: str, outer: Variables, unset: Unset, *, raw: bool = False) -> dict[str, str]:
     """The variables that a file such as ``.env`` sets. Raises ComposeError.
 
     `outer` are those around it, which also give names without a value theirs. In a `raw` file nothing is interpreted.
@@ -110,14 +118,14 @@ def environment_file(text: str, file: str, outer: Variables, *, raw: bool = Fals
             found |= {key[1]: outer[key[1]]} if key[1] in outer else {}
         else:
             try:
-                found[key[1]], end = _assigned(text, key.end(), {**found, **outer})
+                found[key[1]], end = _assigned(text, key.end(), {**found, **outer}, noting(unset, place))
             except ValueError as error:
                 raise ComposeError((place, str(error))) from error
         at = end
     return found
 
 
-def _assigned(text: str, at: int, variables: Variables) -> tuple[str, int]:
+def _assigned(text: str, at: int, variables: Variables, missing: Missing) -> tuple[str, int]:
     """The value that begins at `at`, and where it ends."""
     while text[at : at + 1] in (" ", "\t"):
         at += 1
@@ -125,14 +133,14 @@ def _assigned(text: str, at: int, variables: Variables) -> tuple[str, int]:
     if quote not in ("'", '"') or not quote:
         end = text.find("\n", at)
         end = len(text) if end < 0 else end
-        return substituted(re.split(r"(?:^|\s)#", text[at:end])[0].rstrip(), variables), end
+        return substituted(re.split(r"(?:^|\s)#", text[at:end])[0].rstrip(), variables, missing), end
     quoted = re.compile(rf"{quote}((?:\\.|[^\\{quote}])*){quote}", re.DOTALL).match(text, at)
     if quoted is None:
         raise ValueError(f"the value has no closing {quote}")
     if quote == "'":
         return quoted[1].replace("\\'", "'"), quoted.end()
     value = re.sub(r"\\\$", "$$", quoted[1])
-    return substituted(_ESCAPE.sub(_unescaped, value), variables), quoted.end()
+    return substituted(_ESCAPE.sub(_unescaped, value), variables, missing), quoted.end()
 
 
 def _unescaped(match: re.Match[str]) -> str:

@@ -103,13 +103,13 @@ def test_what_is_no_variable_is_told(text: str, reason: str) -> None:
 def test_a_file_of_variables() -> None:
     text = "\ufeffA=1\r\n# no\nexport B = 'x $A' # no\nC=\"a\\tb ${A} \\$A\"\nD=a#b #c\nHOME\nE: 5\nF=\n"
     text += 'G="two\nlines"\n'
-    found = environment_file(text, ".env", {"HOME": "/root"})
+    found = environment_file(text, ".env", {"HOME": "/root"}, set())
     assert found == {
         "A": "1", "B": "x $A", "C": "a\tb 1 $A", "D": "a#b", "HOME": "/root", "E": "5", "F": "", "G": "two\nlines"
     }  # fmt: skip
-    assert environment_file("A=$B 'x'", "a.env", {}, raw=True) == {"A": "$B 'x'"}
+    assert environment_file("A=$B 'x'", "a.env", {}, set(), raw=True) == {"A": "$B 'x'"}
     with pytest.raises(ComposeError, match=r"\.env:2: expected NAME=VALUE"):
-        environment_file("A=1\n= 2", ".env", {})
+        environment_file("A=1\n= 2", ".env", {}, set())
 
 
 def test_yaml_is_that_of_compose() -> None:

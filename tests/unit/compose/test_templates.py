@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.compose.support import networks, service
+from odyssey.compose import ComposeError
+from tests.unit.compose.support import made, networks, service
 
 
 @pytest.mark.parametrize(
@@ -30,3 +31,19 @@ def test_a_fraction_and_no_time_to_stop_are_meant() -> None:
 def test_profiles_that_are_called_like_services_open_nothing() -> None:
     text = "services: {db: {image: postgres}, web: {image: a, depends_on: [db]}, css: {image: b, env_file: .env}}"
     assert "dependsOn" not in networks(text, _env="COMPOSE_PROFILES=db,web")["css"]
+
+
+@pytest.mark.parametrize("password", ["ab$Hidden", "ab$HIDDEN", "$hidden", '"a!$hidden"'])
+def test_a_password_that_a_dollar_cuts_short_is_told_by_its_line_alone(password: str) -> None:
+    text = f"services:\n a:\n  image: a\n  env_file: [.env, b]\n  environment:\n   A: {password}"
+    notes = made(text, _env=f"B={password}", b=f"C='a$b'\nD={password}\nE=${{one}} $TWO").report.notes
+    assert [str(note.place) for note in notes if note.key == "$"] == [".env:1", "b:2", "compose.yaml:6"]
+    assert {"one", "TWO"} <= {note.key for note in notes}
+    assert "hidden" not in repr(notes).lower()
+
+
+@pytest.mark.parametrize("password", ["a$hidden", "a${hidden", "a${hidden!}"])
+def test_a_refusal_does_not_print_it_either(password: str) -> None:
+    with pytest.raises(ComposeError, match=r"\.env:1") as refusal:
+        made("services: {}", _env=f"A={password}")
+    assert "hidden" not in str(refusal.value)
