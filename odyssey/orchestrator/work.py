@@ -242,7 +242,10 @@ class End:
     @classmethod
     def not_brought(cls, title: str, failed: Mapping[str, str]) -> End:
         """The end of a plan for which hosts did not get their images; `failed` says why, by host."""
-        reasons = (f"host {host}: {why.removeprefix(f'host {host}: ')}" for host, why in sorted(failed.items()))
+        alike: dict[str, list[str]] = {}
+        for host, why in sorted(failed.items()):
+            alike.setdefault(why.removeprefix(f"host {host}: "), []).append(f"host {host}")
+        reasons = (f"{', '.join(hosts)}: {why}" for why, hosts in alike.items())
         return cls("failed", {"code": "not_brought", "message": f"{title}: {'; '.join(reasons)}"}, failed)
 
     @classmethod
@@ -279,7 +282,12 @@ class End:
         """The same end, and why no other plan was tried."""
         error, way = dict(self.error or {}), "without" if self.avoid else "on"
         error["message"] = f"{error.get('message')}; and there is no way {way}: {refused.message}"
-        return replace(self, error={**error, "faults": [fault.to_json() for fault in refused.faults]})
+        faults = list(refused.faults)
+        if error.get("code") == "not_brought":  # its message has each reason, which every network would repeat
+            for why in sorted((why.removeprefix(f"host {host}: ") for host, why in self.avoid.items()), reverse=True):
+                told = f"refused: {why}"
+                faults = [replace(one, message=one.message.replace(told, "did not get an image")) for one in faults]
+        return replace(self, error={**error, "faults": [fault.to_json() for fault in faults]})
 
 
 OUTDATED = End("failed", {"code": "refused", "message": "the cluster was changed meanwhile"})
