@@ -339,13 +339,14 @@ class _Settling:
         admitted = {node.name for node in self.state.admitted(key)}
         waiting = {one.name for one in self.state.left_behind() if one.key == key and network.stateful}
         if self._adopt and len(admitted) != len(store.nodes_of(key, ADMITTED)):
-            count = len(admitted | waiting | self._out_of_sight(key))
+            unseen = self._out_of_sight(key)
+            count = len({*admitted, *waiting, *unseen})
             if count > network.scale.max and not self.state.rollout(key).active:
                 declared = self._declared(key)
                 self._declare(key, {**declared, "scale": {**declared.get("scale", SCALE), "max": count}})
             else:
                 count = network.scale.clamp(count)
-            state = replace(state, count=count)
+            state = replace(state, count=count, returning={**state.returning, **unseen})
         if admitted != {node.name for node in store.admitted(key)}:
             state = replace(state, returning=returning(replace(store, fenced=self.state.fenced), self.state, state))
         if state.slots != store.networks.get(key, state).slots and admitted == {n.name for n in store.admitted(key)}:
@@ -353,11 +354,11 @@ class _Settling:
         if (state := balanced(self.state, state)) != self.state.networks[key]:
             self._set({naming.network_document(key): state.document()})
 
-    def _out_of_sight(self, key: str) -> set[str]:
-        """Nodes that serve in the store, and whose data is on a host that is not heard: they may be lost with it."""
-        wanted = {node.name for node in self._store.admitted(key)}
+    def _out_of_sight(self, key: str) -> dict[str, str]:
+        """Addresses of nodes that serve in the store, and whose data is on a host that is not heard: it may be lost."""
+        gone = (node for node in self._store.admitted(key) if node.name not in self.state.nodes)
         unheard = self.state.inventory.hosts.keys() - self._agents.keys() if self.state.inventory else set()
-        return {one for one in wanted - self.state.nodes.keys() if self.state.networks[key].homes.get(one) in unheard}
+        return {one.name: str(one.address) for one in gone if self.state.networks[key].homes.get(one.name) in unheard}
 
     def _traces(self, seq: int | None) -> tuple[dict[str, Mapping[str, str]], dict[str, list[tuple[str, Json]]]]:
         """By network a host that each node's volumes have been on, and by node the notes of their use on each host."""

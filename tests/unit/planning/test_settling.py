@@ -372,3 +372,15 @@ def test_a_node_whose_data_moved_to_a_host_that_is_not_heard_stays_wanted(heard:
     told[first] = Member({"left/shop-db-1": move, "volume/shop-db-1-data": {"used": "2026", "seq": 3}})
     state = settled(old, told)[0].networks["shop/db"]
     assert (state.count, list(state.returning)) == ((0, []) if heard else (1, ["shop-db-1"]))
+
+
+def test_a_node_that_was_removed_does_not_take_the_place_of_one_whose_data_is_out_of_sight() -> None:
+    world = running(platform({"db": network(3, count=2, stateful={"volume": "/a"})}))
+    old, first = world.state, world.state.nodes["shop-db-2"].host
+    world.wish(wishes.remove_nodes("shop", "db", names=("shop-db-1", "shop-db-2")))
+    move = {"node": "shop-db-2", "network": "shop/db", "to": "h3", "seq": 10}
+    told = {name: one for name, one in members(world).items() if name != "h3"}
+    notes = {"left/shop-db-2": move, "volume/shop-db-2-data": {"used": "2026", "seq": 3}}
+    told[first] = Member({**told[first].documents, **notes})
+    state = settled(old, told)[0].networks["shop/db"]
+    assert (state.count, list(state.returning)) == (1, ["shop-db-2"])
