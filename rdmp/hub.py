@@ -189,9 +189,9 @@ class Hub(SessionOwner):
         """Abort an open transaction unless it is decided; False if it is not open here."""
         return self._transactions.abort(tx, reason)
 
-    def awaited(self, tx: str) -> tuple[str, ...]:
-        """Return the participants whose answer an open transaction waits for now."""
-        return self._transactions.awaited(tx)
+    def awaited(self, tx: str, *, asked: bool = False) -> tuple[str, ...]:
+        """Return whose answer an open transaction waits for now; nobody is ``asked`` while its decision is written."""
+        return () if asked and self._transactions.deciding(tx) else self._transactions.awaited(tx)
 
     def give_up(self, tx: str, peers: Sequence[str], reason: str) -> bool:
         """The last resort: wait no longer for ``peers`` to carry out a transaction that is decided.

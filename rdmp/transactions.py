@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from rdmp.coordinator import Coordinator, answer_inquiry
-from rdmp.coordinator_table import Advance, Answer, Create, Decide, Finished, Output, Send, SetTimer, Tell, Timer
+from rdmp.coordinator_table import Advance, Answer, Create, Decide, Finished, Output, Phase, Send, SetTimer, Tell, Timer
 from rdmp.decisionlog import DecisionLog
 from rdmp.frames import FrameError
 from rdmp.limits import Limits
@@ -96,6 +96,10 @@ class Transactions:
         """Return whom an open transaction waits for."""
         drive = self._drives.get(tx)
         return drive.machine.awaited() if drive is not None else ()
+
+    def deciding(self, tx: str) -> bool:
+        """Tell whether the decision of a transaction is being written."""
+        return tx in self._drives and self._drives[tx].machine.phase is Phase.DECIDING
 
     def give_up(self, tx: str, peers: Iterable[str], reason: str) -> bool:
         """Wait no longer for ``peers`` in a transaction that is decided; tells whether it is driven here."""

@@ -59,7 +59,7 @@ class Bus:
         present = {peer.name for peer in self._hub.peers()}
 
         def row(entry: Entry) -> Answer:
-            awaited = self._hub.awaited(entry.record.id)
+            awaited = self._hub.awaited(entry.record.id, asked=True)
             absent = [name for name in awaited if name not in present]
             lasting = {"lasting": True} if _runs_program(entry.record) else {}
             starts = {"starts": nodes} if not absent and (nodes := _starts(entry.record, awaited)) else {}

@@ -27,10 +27,12 @@ def transactions(sight: Sight) -> Iterator[Alarm]:
         first = str(these[0]["id"])
         absent = [name for name in awaited if name not in sight.connected and not is_controller(name)]
         what = f"transaction {first}" if len(these) == 1 else f"{len(these)} transactions, the first of them {first},"
-        whom = f" for {named(awaited)}" if awaited else ""
+        whom = f" for {named(awaited) if awaited else 'the store'}"
         away = f", not connected: {named(absent)}" if absent else ""
         remedy = f"odysseyctl bus trace {first} shows its steps, odysseyctl events --topic participant.effect_failed "
         remedy += "tells what hinders them; a program that takes long tells in odysseyctl logs"
+        if not awaited:
+            remedy = "mend the disk or the database of odysseyd, whose log tells what fails; then it goes on by itself"
         if starts := all("starts" in one for one in these):  # a network that lacks them has its own alarm
             nodes = [node for one in these for node in one["starts"]]
             whom += f" to start {named(nodes)}"

@@ -317,6 +317,8 @@ def test_a_transaction_that_waits_is_told_with_whom_it_waits_for() -> None:
     task = {**waiting("c.1", 90, "h1"), "lasting": True}
     assert alarms_of(sight(transactions=[task])) == ()
     assert one(sight(transactions=[{**task, "awaited": ["h9"]}])).text.endswith("not connected: h9")
+    unwritten = one(sight(transactions=[waiting("c.1", 90)]))
+    assert unwritten.text == "transaction c.1 waits for the store" and unwritten.remedy.startswith("mend the disk")
     gone = one(sight(transactions=[waiting("c.1", 90, "h9")]))
     assert gone.text == "transaction c.1 waits for h9, not connected: h9"
     assert "odysseyctl tx resolve c.1 --heuristic abort --reason TEXT" in gone.remedy

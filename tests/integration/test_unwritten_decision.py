@@ -1,0 +1,24 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The store fails between the votes and the decision."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import patch
+
+from odyssey.state.decisions import StoreDecisionLog
+from odyssey.state.store import StoreError
+from tests.integration import test_volumes
+from tests.integration.orchestra import Orchestra
+from tests.waiting import until
+
+orchestra = test_volumes.orchestra
+
+
+async def test_those_who_have_voted_are_not_blamed_for_a_full_disk(orchestra: Orchestra) -> None:
+    with patch.object(StoreDecisionLog, "decide", side_effect=StoreError("the disk is full")) as decide:
+        scaling = asyncio.create_task(test_volumes.scale(orchestra, "up", 1))
+        await until(lambda: decide.called)
+        waiting = (await orchestra.ask("bus.tx"))["transactions"]
+    assert (await scaling)["state"] == "done"
+    assert [one["awaited"] for one in waiting] == [[]]
