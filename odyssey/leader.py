@@ -270,7 +270,8 @@ class Leader:
         self.latecomers = Latecomers(store, view, hub, self.engine, rivals, limits.settle_interval)
         self.decider.unsettled = self.latecomers.in_work
         self.halt.add(RESTORED, restoration.why)
-        self.parts += [Settling(store, hub, restoration, limits.start_grace), Volumes(view, self.questions, rivals)]
+        volumes = Volumes(view, self.questions, rivals, self.engine.locks)
+        self.parts += [Settling(store, hub, restoration, limits.start_grace), volumes]
         self.works += [restoration.run, self.latecomers.run, rivals.run]
         self.queries.sections.append(lambda: {"restored": restoration.mark})
         self.process.metrics.append(restoration.figures)

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.model.holdings import Holdings, parse_volumes
+from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.orchestrator.rivals import Rivals
-from odyssey.planning.volumes import is_awaited, is_old, known_volumes, may_return
+from odyssey.planning.volumes import is_awaited, is_moving, is_old, known_volumes, may_return
 from odyssey.state.view import StateView
 
 MEASURE_TIMEOUT = 15.0
@@ -17,7 +18,8 @@ MEASURE_TIMEOUT = 15.0
 class Volumes:
     """Answers `volume.list`."""
 
-    def __init__(self, view: StateView, questions: Questions, rivals: Rivals) -> None:
+    def __init__(self, view: StateView, questions: Questions, rivals: Rivals, locks: LockTable) -> None:
+        self._locks = locks
         self._rivals = rivals
         self._view = view
         self._questions = questions
@@ -31,13 +33,16 @@ class Volumes:
         `unfinished` is what a move has copied so far, `old` one whose node has its data on another host, and `awaited`
         one to which its node will come back. A `rival` is an old one that may be the real one, after a restore.
         `wayBack`: an update of its platform is unfinished or has failed, and going back may need it.
+        `moving`: a move copies from or to it.
         """
+        locks = self._locks.taken()  # hosts may tell of a move that ends while they are asked
         answers = await each(
             self._questions.agents(), lambda host: self._questions.try_ask(host, "volumes", {}, MEASURE_TIMEOUT)
         )
         told = {host: answer for host, answer in answers.items() if answer is not None}
         holdings = {host: Holdings(volumes=parse_volumes(answer)) for host, answer in told.items()}
         snapshot = self._view.snapshot(holdings, self._questions.present(), {})
+        locks |= self._locks.taken()
         found = []
         for (host, name), volume in sorted(known_volumes(snapshot).items()):
             platform, _, network = (volume.network or "").partition("/")
@@ -48,7 +53,7 @@ class Volumes:
                     "network": network or None, "path": volume.path, "connected": host in told,
                     "unfinished": volume.unfinished, "old": is_old(snapshot, host, volume),
                     "awaited": is_awaited(snapshot, host, volume), "wayBack": may_return(snapshot, host, volume),
-                    "rival": self._rivals.other_host(host, name) is not None,
+                    "rival": self._rivals.other_host(host, name) is not None, "moving": is_moving(locks, host, name),
                     **{key: seen.get(key) for key in ("size", "user", "used")},
                 })  # fmt: skip
         return {"volumes": found}

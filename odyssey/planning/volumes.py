@@ -65,6 +65,14 @@ def is_awaited(snapshot: Snapshot, host: str, volume: Volume) -> bool:
     return awaited and not is_old(snapshot, host, volume)
 
 
+def is_moving(locks: Collection[str], host: str, name: str) -> bool:
+    """Whether a move copies from or to a volume: it holds that at both ends, a removal beside another move at one."""
+    if f"volume/{host}/{name}" not in locks:
+        return False
+    hosts = (lock.removeprefix("move/") for lock in locks if lock.startswith("move/"))
+    return {one for one in hosts if f"volume/{one}/{name}" in locks} > {host}
+
+
 def may_return(snapshot: Snapshot, host: str, volume: Volume) -> bool:
     """Whether the way back from an update may need the volume: an atomic apply also takes back what is done."""
     key = volume.network or ""

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
@@ -12,6 +14,7 @@ from rdmp.rpc import RpcError
 from tests.integration import engine_world
 from tests.integration.engine_world import STATEFUL, Participants, World
 from tests.unit.planning.worlds import network, platform
+from tests.waiting import until
 
 world = engine_world.world
 DATA = "shop-db-1-data"
@@ -88,3 +91,22 @@ async def test_a_removal_that_others_keep_overtaking_ends(world: World) -> None:
 
     with patch.object(hosts, "holdings", overtaken), pytest.raises(RpcError, match="repeat later"):
         await world.call("removeVolume", "one", {"Volume": {"name": [f"h2/{DATA}"]}})
+
+
+@pytest.mark.parametrize("count", [0, 1])
+async def test_the_copy_that_a_move_is_making_is_not_removed_once_it_has_become_the_data(
+    world: World, count: int
+) -> None:
+    await world.apply(platform({"db": network(3, count=1, stateful=STATEFUL)}))
+    await world.call("scaleNetwork", "scale", {"platform": "shop", "Network": {"name": "db", "count": count}})
+    data = Volume("shop-db-1", "shop/db")
+    world.participants.volumes = {"h1": {DATA: data}, "h3": {DATA: replace(data, unfinished=True)}}
+    node = {"name": "db", "Node": {"name": "shop-db-1", "host": "h3"}}
+    moving = asyncio.create_task(world.call("moveVolume", "move", {"platform": "shop", "Network": node}))
+    await until(lambda: "move/h3" in world.engine.locks.taken(), "the move has begun")
+    with pytest.raises(RpcError, match="plan is refused") as refused:
+        await world.call("removeVolume", "rm", {"Volume": {"name": [f"h3/{DATA}"]}})
+    assert "shop-db-1 is being moved" in refused.value.faults[0].message
+    for _ in range(3):
+        world.runner.copied.put_nowait(None)
+    assert (await moving)["state"] == "done"

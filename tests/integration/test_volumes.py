@@ -62,7 +62,7 @@ async def test_all_volumes_are_listed_also_of_platforms_that_have_gone(orchestra
     assert found[0] == {
         "volume": DATA, "host": "h1", "node": "shop-db-1", "platform": "shop", "network": "db", "path": "/data",
         "connected": True, "size": 4096, "user": None, "used": "2026-12-17T12:00:00+00:00",
-        "unfinished": False, "old": False, "awaited": False, "rival": False, "wayBack": False,
+        "unfinished": False, "old": False, "awaited": False, "rival": False, "wayBack": False, "moving": False,
     }  # fmt: skip
     await orchestra.leave("h1")
     (away,) = (await orchestra.ask("volume.list", platform="shop"))["volumes"]

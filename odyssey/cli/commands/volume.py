@@ -25,7 +25,7 @@ _VOLUMES = (
     Column("SIZE", "size", right=True),
     Column("LAST USE", "used"),
 )
-_NEEDED = ("user", "awaited", "rival")
+_NEEDED = ("user", "awaited", "rival", "moving")
 _MOST = 1000
 """Volumes that one call removes."""
 
@@ -145,7 +145,7 @@ def _row(item: Mapping[str, Any]) -> dict[str, Any]:
     old = f"old copy, {used}" if used else "old copy"
     awaited = f"its node waits for it; used {used}" if used else "its node waits for it"
     states = {
-        "unfinished": "unfinished copy", "user": "in use", "awaited": awaited,
+        "moving": "being moved", "unfinished": "unfinished copy", "user": "in use", "awaited": awaited,
         "rival": "may be the real data", "old": old,
     }  # fmt: skip
     state = next((text for key, text in states.items() if item.get(key)), used)

@@ -15,7 +15,7 @@ from odyssey.planning.continuity import may_need
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.operations import ERASE, Draft, listed
 from odyssey.planning.steps import PlanRefused
-from odyssey.planning.volumes import At, is_awaited, is_old, known_volumes, present_name, sharing
+from odyssey.planning.volumes import At, is_awaited, is_moving, is_old, known_volumes, present_name, sharing
 from schemas import Fault
 
 PATH = "$.data[0].System.Volume.name"
@@ -56,7 +56,10 @@ def _objections(snapshot: Snapshot, volumes: Mapping[At, Volume]) -> Iterator[Fa
     nodes = {**snapshot.pending, **snapshot.nodes}
     for (host, name), volume in volumes.items():
         node = nodes.get(volume.node)
-        if node is not None and node.host == host and may_need(snapshot, node, name):
+        if is_moving(snapshot.reserved, host, name):  # to wait for its lock would remove what is the data by then
+            way = "wait for that, or end it by odysseyctl host cordon with its new host"
+            yield fault(PATH, f"{host}/{name}", f"a volume that no node uses: {volume.node} is being moved; {way}")
+        elif node is not None and node.host == host and may_need(snapshot, node, name):
             yield fault(PATH, f"{host}/{name}", f"a volume that no node uses: {node.name} runs there")
         elif snapshot.volumes_of(host) is None and host in hosts:
             yield fault(PATH, f"{host}/{name}", f"the agent of {host} to be connected, because it removes the volume")

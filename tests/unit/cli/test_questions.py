@@ -241,6 +241,12 @@ def test_wrong_usage_exits_with_2(ctl: Ctl) -> None:
         assert ctl(*arguments).exit_code == 2
 
 
+def test_what_a_move_copies_is_no_unused_volume(ctl: Ctl, daemon: FakeDaemon) -> None:
+    volume = {"volume": "v", "host": "h1", "platform": "shop", "connected": True, "unfinished": True, "moving": True}
+    daemon.answers["volume.list"] = {"volumes": [volume]}
+    assert "there is no unused volume" in ctl("volume", "rm", "--unused", "--yes").stderr
+
+
 def test_what_the_way_back_of_an_update_may_need_is_no_unused_volume(ctl: Ctl, daemon: FakeDaemon) -> None:
     volume = {"volume": "v", "host": "h1", "platform": "shop", "connected": True, "wayBack": True}
     daemon.answers["volume.list"] = {"volumes": [volume]}
