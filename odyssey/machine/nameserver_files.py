@@ -33,9 +33,9 @@ RETURN_RATE = 100
 """Questions a second for the world's names from an address by which a resolver of `forward` may hand them back."""
 CONNECTIONS = 100
 """By TCP and TLS, of one address."""
-ALL_CONNECTIONS = 12_000
+ALL_CONNECTIONS = 7000
 """Of all clients, in equal shares for each address and port. Its unit lets dnsdist open 16,384 files; without a free
-one its checks fail, and it tells everybody SERVFAIL, by UDP too."""
+one its checks fail, and it tells everybody SERVFAIL, by UDP too. One whose question waits takes two files."""
 BACKEND_CONNECTIONS = 800
 """dnsdist opens one to PowerDNS for each question that waits, and keeps it. Its unit lets PowerDNS open 1,024 files."""
 _HEAD = "Made by `odysseyctl names setup`, which keeps it once it was changed. Then: systemctl restart"

@@ -67,7 +67,9 @@ def test_many_clients_cannot_take_all_files_of_dnsdist() -> None:
     """Without a free one it takes its servers for down (pdns 8100)."""
     lines = dnsdist_conf(site_of(TOLD), Places()).splitlines()
     public = [line for line in lines if "Local(" in line and f":{CHECK_PORT}'" not in line]
-    assert ["maxConcurrentTCPConnections=3000}" in line for line in public] == [True] * 4
+    shares = [int(line.partition("maxConcurrentTCPConnections=")[2].rstrip("})")) for line in public]
+    assert len(shares) == 4
+    assert 2 * sum(shares) < 16_384  # each may wait on a connection to a server
 
 
 def test_a_question_that_a_resolver_hands_back_does_not_go_round_for_ever() -> None:
