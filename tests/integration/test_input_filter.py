@@ -14,6 +14,7 @@ from agents.namespace import Namespace
 from agents.network import Network, run_program
 from schemas import ONLY_ANSWERS
 from tests.integration.unshared import unshared
+from tests.waiting import until
 
 _NODE = """
 ip link set lo name fab0 up
@@ -105,6 +106,8 @@ async def test_a_node_sends_ipv6_only_from_addresses_that_it_has(node: Namespace
 
     await Network("test").filter_output(node)
     await run_program(["ip", "-batch", "-"], "addr add fd00::2/128 dev fab0 nodad\nroute add ::/0 dev fab1\n", node)
+    # Even with nodad the kernel makes an address local in a work queue, after `ip` has ended.
+    await until(lambda: run_program(["ip", "-6", "route", "show", "table", "local", "fd00::2"], None, node))
     await node.run(lambda: send("fd00::2"))
     with pytest.raises(PermissionError):
         await node.run(lambda: send("fd00::3"))
