@@ -22,7 +22,7 @@ def scale(draft: Draft, value: Any, key: str) -> None:
 
 def memory(draft: Draft, value: Any, key: str) -> None:
     """What a node may use at most, and what its host keeps free for it."""
-    if not shapes.is_zero(value):
+    if not shapes.is_unsaid(value):
         draft.document.setdefault("resources", {})["memoryMiB"] = max(6, shapes.mebibytes(value))
         draft.taken(key)
 
@@ -52,15 +52,15 @@ def _mode(draft: Draft, value: str, key: str) -> None:
 
 def _resources(draft: Draft, value: Json, key: str) -> None:
     """A limit counts; where there is none, what is reserved."""
-    limits, reserved = value.get("limits") or {}, shapes.nonzero(value.get("reservations") or {})
-    if shapes.is_zero(limits.get("memory")):  # unlike processors, memory always gets a limit
+    limits, reserved = value.get("limits") or {}, shapes.stated(value.get("reservations") or {})
+    if shapes.is_unsaid(limits.get("memory")):  # unlike processors, memory always gets a limit
         limits = {name: said for name, said in limits.items() if name != "memory"}
     for name, rule in (("memory", memory), ("cpus", processors)):
         if name in limits or name in reserved:
             rule(draft, limits.get(name, reserved.get(name)), key)
         if name in reserved and name not in limits:
             draft.changed(f"{key}.reservations.{name}", "is its limit, too; say limits if it needs more")
-    if "pids" in shapes.nonzero(limits):
+    if "pids" in shapes.stated(limits):
         draft.impossible(f"{key}.limits.pids", '"ulimits": {"nproc": N} limits the processes of a user')
     for name in ("devices", "generic_resources"):
         if name in reserved:

@@ -44,7 +44,7 @@ def awaited(drafts: Mapping[str, Draft]) -> None:
 
 
 def _times(value: Json) -> Json:
-    value = shapes.nonzero(value)
+    value = shapes.stated(value)
     interval, failures = shapes.seconds(value.get("interval", _INTERVAL)), shapes.number(value.get("retries", _RETRIES))
     begin = shapes.seconds(value.get("start_period", "0s"))
     return {

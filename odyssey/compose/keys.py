@@ -43,6 +43,16 @@ def _by(convert: Callable[[Draft, Any], None]) -> Rule:
     return lambda draft, value, _: convert(draft, value)
 
 
+def _limit(rule: Rule) -> Rule:
+    """A rule for a limit, if the value is one."""
+    return lambda draft, value, key: None if shapes.is_unsaid(value) else rule(draft, value, key)
+
+
+def _privileged(draft: Draft, value: Any, key: str) -> None:
+    if shapes.flag(value):
+        draft.impossible(key, "name what it needs: cap_add, devices")
+
+
 def _image(draft: Draft, value: str, key: str) -> None:
     draft.document["image"] = value
     draft.taken(key)
@@ -151,7 +161,9 @@ def _json(names: list[str]) -> str:
 def _logging(draft: Draft, value: Json, key: str) -> None:
     options = value.get("options") or {}
     found: Json = {}
-    if "max-size" in options:
+    if shapes.is_unsaid(options.get("max-size")):
+        draft.changed(key, "what a node prints always has a limit; say a max-size if the usual one is too small")
+    elif "max-size" in options:
         found["maxMiB"] = min(4096, shapes.mebibytes(options["max-size"]))
     if "max-file" in options:
         found["files"] = min(100, max(1, shapes.number(options["max-file"])))
@@ -290,13 +302,13 @@ KEYS: Mapping[str, Rule] = {
     "oom_kill_disable": _TUNING,
     "oom_score_adj": _TUNING,
     "pid": _HOST,
-    "pids_limit": cannot('"ulimits": {"nproc": N} limits the processes of a user'),
+    "pids_limit": _limit(cannot('"ulimits": {"nproc": N} limits the processes of a user')),
     "platform": needless("a host runs what its processor can; say placement where hosts differ"),
     "ports": _ports,
     "post_start": cannot("begin the command with it, or build an entry point into the image"),
     "pre_start": _pre_start,
     "pre_stop": cannot("catch the stop signal in the program, or in an entry point"),
-    "privileged": cannot("name what it needs: cap_add, devices"),
+    "privileged": _privileged,
     "profiles": needless("the service was asked for"),
     "provider": cannot("somebody else runs it; name its address where it is used"),
     "pull_policy": needless("an image is pulled where no host has it"),
@@ -307,7 +319,7 @@ KEYS: Mapping[str, Rule] = {
     "scale": scale,
     "secrets": _by(mounts.secrets),
     "security_opt": _security,
-    "shm_size": same("shmMiB", shapes.mebibytes),
+    "shm_size": _limit(same("shmMiB", shapes.mebibytes)),
     "stdin_open": needless("nobody types into it"),
     "stop_grace_period": same("stopGrace", lambda value: min(3600, math.ceil(shapes.seconds(value)))),
     "stop_signal": same("stopSignal", lambda value: _SIGNALS.get(shapes.text(value), shapes.text(value))),

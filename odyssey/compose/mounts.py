@@ -73,7 +73,7 @@ def tmpfs(draft: Draft, value: list[str]) -> None:
         owned = False
         for name, _, said in (option.partition("=") for option in options.split(",") if option):
             if name == "size":
-                found["sizeMiB"] = shapes.mebibytes(said)
+                found |= {} if shapes.is_unsaid(said) else {"sizeMiB": shapes.mebibytes(said)}
             elif name == "mode":
                 found["mode"] = said.zfill(4)
             elif name in ("uid", "gid"):

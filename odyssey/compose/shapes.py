@@ -22,7 +22,7 @@ PORTS_LIMIT = 1000
 _PORT = re.compile(r"(?:(?:(?:\[([^]]*)\]|([^:]*)):)?([\d-]*):)?(\d+(?:-\d+)?)(?:/(\w+))?", re.ASCII)
 _SIZE = re.compile(r"([\d.]+)\s*([kmgt]?)i?b?", re.IGNORECASE | re.ASCII)
 _SPAN = re.compile(r"([\d.]+)(h|ms|m|us|µs|ns|s)", re.ASCII)
-_ZERO = re.compile(r"0[0.]*\s*[a-z]*", re.IGNORECASE)
+_UNSAID = re.compile(r"-1|0[0.]*\s*[a-z]*", re.IGNORECASE)
 _SECONDS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
 _PLACES = ("/", ".", "~")
 
@@ -61,14 +61,14 @@ def seconds(value: Any) -> float:
     return sum(float(count) * _SECONDS[unit] for count, unit in spans)
 
 
-def is_zero(value: Any) -> bool:
-    """Whether a number, size or duration is 0, which Docker takes for a limit or a time of a check that is not said."""
-    return _ZERO.fullmatch(text(value).strip()) is not None
+def is_unsaid(value: Any) -> bool:
+    """Whether a limit, or a time of a check, is 0 or -1: for Docker that is none, or the usual one."""
+    return _UNSAID.fullmatch(text(value).strip()) is not None
 
 
-def nonzero(values: Mapping[str, Any]) -> Json:
-    """Those of these settings that are not 0."""
-    return {name: value for name, value in values.items() if not is_zero(value)}
+def stated(values: Mapping[str, Any]) -> Json:
+    """Those of these settings that are neither 0 nor -1."""
+    return {name: value for name, value in values.items() if not is_unsaid(value)}
 
 
 def mebibytes(value: Any) -> int:

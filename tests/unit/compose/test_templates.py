@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from odyssey.compose import ComposeError
-from tests.unit.compose.support import made, networks, service
+from odyssey.compose import ComposeError, Kind
+from tests.unit.compose.support import made, networks, service, told
 
 
 @pytest.mark.parametrize(
@@ -47,3 +47,24 @@ def test_a_refusal_does_not_print_it_either(password: str) -> None:
     with pytest.raises(ComposeError, match=r"\.env:1") as refusal:
         made("services: {}", _env=f"A={password}")
     assert "hidden" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("none", ["0", "-1"])
+@pytest.mark.parametrize(
+    ("said", "unsaid"),
+    [
+        ("mem_limit: N", ""),
+        ("shm_size: N", ""),
+        ("pids_limit: N", ""),
+        ("logging: {options: {max-size: 'N', max-file: '5'}}", "logging: {options: {max-file: '5'}}"),
+        ("tmpfs: ['/a:size=N']", "tmpfs: [/a]"),
+        ("deploy: {resources: {limits: {memory: 'N', pids: N}}, replicas: 3}", "scale: 3"),
+    ],
+)
+def test_no_limit_is_neither_the_smallest_one_nor_impossible(said: str, unsaid: str, none: str) -> None:
+    assert service(said.replace("N", none)) == service(unsaid)
+    assert not told(said.replace("N", none), Kind.IMPOSSIBLE)
+
+
+def test_only_a_privilege_that_is_asked_for_is_impossible() -> None:
+    assert not told("privileged: ${PRIVILEGED:-false}", Kind.IMPOSSIBLE)
