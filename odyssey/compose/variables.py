@@ -18,6 +18,8 @@ LONGEST, DEEPEST = 1 << 20, 32
 """Characters of a value, and braces inside each other: a few lines could ask for all memory."""
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_BEFORE_A_NAME = frozenset(["", *" \t\n\"'`(=:/@,.-_"])
+"""What parts the words of a command, a path or an address. Behind anything else a ``$`` is likely of a password."""
 _OPERATOR = re.compile(r":?[-+?]")
 _KEY = re.compile(r"(?:export[ \t]+)?([\w.\-\[\]]+)[ \t]*(?:([=:])|(?=\r?\n|#|\Z))", re.ASCII)
 _ESCAPE = re.compile(r'\\(?:([abfnrtv"\\])|0([0-7]{0,3}))')
@@ -38,7 +40,7 @@ def substituted(text: str, variables: Variables, missing: Missing = lambda _: No
             parts.append(_braced(text[dollar + 2 : end], variables, missing))
             at = end + 1
         elif name := _NAME.match(text, dollar + 1):
-            meant = name[0].isupper() and not text[dollar - 1 : dollar].isalnum()
+            meant = name[0].isupper() and text[dollar - 1 : dollar] in _BEFORE_A_NAME
             parts.append(_value(name[0], variables, missing if meant else lambda _: missing("")))
             at = name.end()
         else:  # a dollar sign before anything else is one

@@ -33,7 +33,7 @@ def test_profiles_that_are_called_like_services_open_nothing() -> None:
     assert "dependsOn" not in networks(text, _env="COMPOSE_PROFILES=db,web")["css"]
 
 
-@pytest.mark.parametrize("password", ["ab$Hidden", "ab$HIDDEN", "$hidden", '"a!$hidden"'])
+@pytest.mark.parametrize("password", ["ab$Hidden", "ab$HIDDEN", "a!$HIDDEN", "$hidden", '"a!$hidden"'])
 def test_a_password_that_a_dollar_cuts_short_is_told_by_its_line_alone(password: str) -> None:
     text = f"services:\n a:\n  image: a\n  env_file: [.env, b]\n  environment:\n   A: {password}"
     notes = made(text, _env=f"B={password}", b=f"C='a$b'\nD={password}\nE=${{one}} $TWO").report.notes
