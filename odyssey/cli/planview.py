@@ -40,6 +40,8 @@ def show_plan(out: Output, answer: Mapping[str, Any], *, flows: bool) -> None:
     changes: Sequence[Mapping[str, Any]] = plan["changes"]
     if not changes:
         out.line(f"No change. The state is at index {plan['index']}.")
+        for note in plan.get("notes", []):  # they may tell why
+            out.note(f"{note}.")
         return
     rows = columns([tuple(cell(change[key] or " ") for key in ("kind", "name", "detail")) for change in changes])
     out.changes(f"{change['op']} {row}" for change, row in zip(changes, rows, strict=True))

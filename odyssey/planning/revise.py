@@ -16,7 +16,7 @@ from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import DRAINING, STANDBY
 from odyssey.planning.builder import Builder
 from odyssey.planning.continuity import require_data
-from odyssey.planning.images import image_of, is_shared, known_images, loaded_image, meaning, overruled, resolve_image
+from odyssey.planning.images import image_of, is_shared, known_images, loaded_image, meaning, resolve_image
 from odyssey.planning.operations import Draft, listed
 from odyssey.planning.secrets import versions
 from odyssey.planning.steps import PlanRefused
@@ -36,9 +36,6 @@ def revise(builder: Builder, draft: Draft, platform: Platform, wanted: Platform,
     faults: list[Fault] = []
     for network in platform.networks.values():
         template = template_of(platform.document["networks"][network.name])
-        if hosts := overruled(network.image, builder.now):
-            text = f"{network.image} means the image that was loaded last, not that of {listed(hosts)}"
-            builder.notes.append(f"{network.key}: {text}; odysseyctl image load changes that")
         served = None if network.checked else wanted.networks.get(network.name, network).served
         if network.key not in builder.now.networks:
             first = Revision(template, meaning(network.image, builder.now), secrets=versions(builder.now, network))

@@ -23,6 +23,7 @@ from odyssey.planning.counts import ceilings, doubts, present
 from odyssey.planning.documents import intent
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.goals.hosts import fence
+from odyssey.planning.image_notes import image_notes
 from odyssey.planning.images import image_of, known_images, loaded_image
 from odyssey.planning.names import resolver_notes
 from odyssey.planning.nodes import grow, keep_standby, keys_of, network_tiers, retire, settle, shrink
@@ -102,7 +103,7 @@ class ApplyGoal(Goal):
         later = wanted if standing.document != wanted.document else None
         store_platform(builder, standing, wanted, later=later, counts=True)
         keep_standby(builder, [one for one in wanted.networks.values() if one.key not in own])
-        builder.notes += [*ceilings(wanted), *doubts(wanted)]
+        builder.notes += [*image_notes(builder.now, wanted), *ceilings(wanted), *doubts(wanted)]
         rollouts = {key: builder.now.rollout(key) for key in keys_of(wanted)}
         if watched := {key: rollout.to for key, rollout in rollouts.items() if rollout.active}:
             builder.wait(WatchStep(watched))

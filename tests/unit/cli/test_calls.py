@@ -297,8 +297,10 @@ def test_json_keeps_progress_off_stdout(ctl: Ctl, daemon: FakeDaemon) -> None:
 
 
 def test_a_plan_of_no_change_exits_with_0(ctl: Ctl, daemon: FakeDaemon, document: str) -> None:
-    daemon.answers["service.call"] = {"id": "x", "state": "planned", "plan": {"index": 41, "changes": [], "steps": []}}
+    plan = {"index": 41, "changes": [], "steps": [], "notes": ["hosts differ"]}
+    daemon.answers["service.call"] = {"id": "x", "state": "planned", "plan": plan}
     result = ctl("platform", "plan", document)
+    assert "hosts differ" in result.stderr
     assert (result.exit_code, result.stdout) == (0, "No change. The state is at index 41.\n")
     assert service_calls(daemon)[0]["options"] == {"dryRun": True, "atomic": False, "index": None}
 
