@@ -209,7 +209,7 @@ class Comes(Machines):
         again = await asyncio.to_thread(_join_again, world, token)
         world.check("already used" in again, f"the token of h3-vm1 for a second time: {again}")
         await world.hello(scale={"min": 4, "max": 4})
-        world.check(await world.hosts_of("web") == SPREAD, "not each host has a node")
+        world.check((placed := await world.hosts_of("web")) == SPREAD, f"the nodes stand on {placed}")
         cables = {host: await pulled(world, host) for host in ("h2", HOST)}
         world.check(cables[HOST].failed <= cables["h2"].failed, f"lost on {HOST}: {cables[HOST].failures[:5]}")
         # A request may wait longer than the cable is out, so nodes that do not change over show here, not as failures.
@@ -281,7 +281,7 @@ class Goes(Machines):
         world.lab.virsh("define", str(by_hand))
         await world.scale(2)
         await world.hello(scale={"min": 4, "max": 4})
-        world.check(await world.hosts_of("web") == SPREAD, "not each host has a node")
+        world.check((placed := await world.hosts_of("web")) == SPREAD, f"the nodes stand on {placed}")
         async with world.load(20) as load:
             await load.reaches("start", 20)
             seconds = await world.scale(0)
