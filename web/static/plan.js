@@ -53,10 +53,12 @@ function planned(state, act, one) {
     ${soft(!plan && !error && 'Planning …')}`;
 }
 
-function lines({changes, index}) {
+const remark = text => html`<p>${sign('minor')} ${prose(text)}.</p>`;
+
+function lines({changes, index, notes}) {
   const line = ({op, kind, name, detail}) => html`
     <li class=${KINDS[op]}><b>${op}</b> <span class="soft">${kind}</span> <span><b>${name}</b> ${detail}</span></li>`;
-  if (!changes.length) return html`<p>No change. The state is at index ${index}.</p>`;
+  if (!changes.length) return html`<p>No change. The state is at index ${index}.</p> ${notes.map(remark)}`;
   return html`<ul class="changes">${changes.map(line)}</ul>`;
 }
 
@@ -75,7 +77,7 @@ function consequences({plan, switches, settings, notes, controller, netconf}) {
       ]))}
     </details>`);
   return html`
-    ${told.filter(Boolean).map(one => html`<p>${sign('minor')} ${prose(one)}.</p>`)}
+    ${told.filter(Boolean).map(remark)}
     <h3>${plural(plan.steps.length, 'step')}</h3> <ol class="numbered">${plan.steps.map(step)}</ol>
     ${plan.afterwards.map(one => html`<p>Afterwards, by odysseyd: ${one.title}</p>`)}
     ${bySwitch('Entries', switches, ['before', 'after', 'add', 'remove', 'capacity'])}

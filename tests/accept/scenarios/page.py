@@ -206,6 +206,15 @@ class PlanThenApply(PageScenario):
         await type_count(tab, 99)
         await tab.press("Plan")
         await tab.shows("#proposal .failure", "$.networks.app.scale")
+        wanted["networks"]["app"]["thresholds"] = [{"metric": "cpuPercent", "target": 0.5}]
+        wanted["networks"]["app"]["scale"] = {"min": 3, "max": 4}
+        await shop.apply(wanted)
+        await shop.world.settled()
+        tab = await visit.open()
+        await tab.go("change?of=shop")
+        await tab.press("Plan")
+        await tab.shows("#proposal .new", "No change")
+        await tab.shows("#proposal .new", "its target is 0.5 %")
 
 
 class Roles(PageScenario):
