@@ -249,6 +249,21 @@ async def test_a_move_starts_its_node_before_it_gives_way(
     assert target.copies == copies, "its node is down meanwhile"
 
 
+async def test_both_ends_of_a_move_are_listed_as_moving_until_it_ends(orchestra: Orchestra) -> None:
+    async def moving() -> list[bool]:
+        return [one["moving"] for one in (await orchestra.ask("volume.list"))["volumes"]]
+
+    target, there = await movable(orchestra)
+    gate = target.gates["last copy"] = asyncio.Event()
+    call = asyncio.create_task(orchestra.serve("moveVolume", "move", there))
+    await until(target.reached.is_set, "the last copy")
+    target.volumes = {volume_name("shop-db-1"): {"node": "shop-db-1", "network": "shop/db", "path": "/data"}}
+    during = await moving()
+    gate.set()
+    assert (await call)["state"] == "done"
+    assert during == [True, True] and set(await moving()) == {False}
+
+
 async def test_a_repair_during_its_drain_adds_no_copy_to_a_move(orchestra: Orchestra) -> None:
     target, there = await movable(orchestra)
     for member in orchestra.members.values():
