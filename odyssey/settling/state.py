@@ -79,6 +79,14 @@ def _image(name: str, image_id: str | None) -> str:
     return f"{name} ({image_id.removeprefix('sha256:')[:12]})" if image_id else name
 
 
+def _unseen_note(state: NetworkState, node: str) -> str:
+    """Nobody can tell whether it was lost with its host or removed on purpose."""
+    what = f"{node}, whose data is on {state.homes[node]}"
+    if node in state.returning:
+        return f"{state.key} waits for {what}; if it was removed on purpose, scale the network down"
+    return f"{state.key} no longer wants {what}; volume rm --unused would take that data"
+
+
 def _presumed(store: Snapshot, agents: Mapping[str, Member], adopt: bool) -> Documents:
     """Without a controller: the policy of the store, and those nodes of the agents whose networks it has."""
     intent = {key: one for key, one in whole_intent(store).items() if _host(one) not in agents}
@@ -338,9 +346,9 @@ class _Settling:
         assert network is not None
         admitted = {node.name for node in self.state.admitted(key)}
         waiting = {one.name for one in self.state.left_behind() if one.key == key and network.stateful}
-        if self._adopt and len(admitted) != len(store.nodes_of(key, ADMITTED)):
-            unseen = self._out_of_sight(key)
-            count = len({*admitted, *waiting, *unseen})
+        unseen, scaled = self._out_of_sight(key), len(admitted) != len(store.nodes_of(key, ADMITTED))
+        count = len({*admitted, *unseen, *(waiting if scaled else state.returning)})
+        if self._adopt and (scaled or (unseen and count > state.count)):  # a new node may hide that one is missing
             if count > network.scale.max and not self.state.rollout(key).active:
                 declared = self._declared(key)
                 self._declare(key, {**declared, "scale": {**declared.get("scale", SCALE), "max": count}})
@@ -349,6 +357,7 @@ class _Settling:
             state = replace(state, count=count, returning={**state.returning, **unseen})
         if admitted != {node.name for node in store.admitted(key)}:
             state = replace(state, returning=returning(replace(store, fenced=self.state.fenced), self.state, state))
+        self.notes += [_unseen_note(state, name) for name in unseen]
         if state.slots != store.networks.get(key, state).slots and admitted == {n.name for n in store.admitted(key)}:
             self.notes.append(f"weights of the nodes of {key} are those of the store")
         if (state := balanced(self.state, state)) != self.state.networks[key]:

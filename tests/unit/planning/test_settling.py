@@ -384,3 +384,37 @@ def test_a_node_that_was_removed_does_not_take_the_place_of_one_whose_data_is_ou
     told[first] = Member({**told[first].documents, **notes})
     state = settled(old, told)[0].networks["shop/db"]
     assert (state.count, list(state.returning)) == (1, ["shop-db-2"])
+
+
+@pytest.mark.parametrize("moved", [False, True])
+def test_a_node_that_was_added_does_not_take_the_place_of_one_whose_data_is_out_of_sight(moved: bool) -> None:
+    world = running(platform({"db": network(3, stateful={"volume": "/a"})}))
+    old, first = world.state, world.state.nodes["shop-db-1"].host
+    world.wish(wishes.scale_network("shop", "db", 2))
+    world.wish(wishes.remove_nodes("shop", "db", names=("shop-db-1",)))
+    move = {"node": "shop-db-1", "network": "shop/db", "to": "h3", "seq": 10}
+    told = members(world) | {first: Member({"left/shop-db-1": move, "volume/shop-db-1-data": {"used": "2026"}})}
+    del told["h3" if moved else first]
+    state, found = settled(old, told)
+    assert (state.networks["shop/db"].count, list(state.networks["shop/db"].returning)) == (2, ["shop-db-1"])
+    assert any(note.startswith("shop/db waits for shop-db-1") for note in found.notes)
+    assert settled(state, told)[0].networks == state.networks
+    assert any("shop-db-1" in note and "--unused" in note for note in settled(old, told, adopt=False)[1].notes)
+    (later := goes_on(world, state).world).wish(wishes.scale_network("shop", "db", 1))
+    assert list(later.state.nodes) == ["shop-db-2"] and not later.state.networks["shop/db"].returning
+
+
+def test_a_node_that_was_out_of_sight_returns_though_another_has_its_address() -> None:
+    world = running(platform({"db": network(3, stateful={"volume": "/a"})}))
+    old, first = world.state, world.state.nodes["shop-db-1"]
+    world.wish(wishes.scale_network("shop", "db", 2))
+    world.wish(wishes.remove_nodes("shop", "db", names=(first.name,)))
+    taken = world.state.nodes["shop-db-2"].address
+    old = old.folded({"node/shop-db-1": replace(first, address=taken).document()})
+    move = {"node": first.name, "network": "shop/db", "to": "h3", "seq": 10}
+    told = members(world) | {first.host: Member({"left/shop-db-1": move, "volume/shop-db-1-data": {"used": "2026"}})}
+    del told["h3"]
+    cluster = goes_on(world, settled(old, told)[0])
+    cluster.settle(10)
+    back = cluster.world.state.nodes[first.name]
+    assert back.host == "h3" and back.address != taken
