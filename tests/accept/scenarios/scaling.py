@@ -219,13 +219,14 @@ class Held(Scaling):
             await balanced.reaches(NEEDED, LIMIT, most=MOST)
             begun = time.monotonic()
             await world.ctl("network", "scale", WEB, "2", "--hold", "1m")
+            waited = time.monotonic() - begun  # the minute may begin only when the call gets its locks
             # Still more than two nodes should have, but they can answer it: a minute of HIGH would queue without end.
             await load.phase("held", rate(160))
             shown = (await world.ctl("network", "show", WEB)).out
             balanced.check("until" in shown and "local:root" in shown, f"network show tells of no hold: {shown}")
             seen = await balanced.counts(begun + MINUTE - 1 - time.monotonic())
             balanced.check(seen == {2}, f"held at 2, it had {seen} nodes")
-            await balanced.reaches(3, 10, most=MOST)
+            await balanced.reaches(3, 10 + waited, most=MOST)
             held = time.monotonic() - begun
             await world.ctl("network", "scale", WEB, "2", "--hold", "forever")
             await balanced.rests(2)
