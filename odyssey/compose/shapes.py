@@ -22,7 +22,7 @@ PORTS_LIMIT = 1000
 _PORT = re.compile(r"(?:(?:(?:\[([^]]*)\]|([^:]*)):)?([\d-]*):)?(\d+(?:-\d+)?)(?:/(\w+))?", re.ASCII)
 _SIZE = re.compile(r"([\d.]+)\s*([kmgt]?)i?b?", re.IGNORECASE | re.ASCII)
 _SPAN = re.compile(r"([\d.]+)(h|ms|m|us|µs|ns|s)", re.ASCII)
-_UNSAID = re.compile(r"-1|0[0.]*\s*[a-z]*", re.IGNORECASE)
+_UNSAID = re.compile(r"-1|0[0.\sa-z]*", re.IGNORECASE)
 _SECONDS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
 _PLACES = ("/", ".", "~")
 

@@ -17,6 +17,7 @@ from tests.unit.compose.support import made, networks, service, told
         ("deploy: {resources: {limits: {memory: '${MEMORY:-0}', cpus: '0'}}}", ""),
         ("deploy: {resources: {limits: {memory: '0'}, reservations: {memory: 2g}}}", "mem_limit: 2g"),
         ("healthcheck: {test: x, interval: 0s, timeout: '0', retries: 0}", "healthcheck: {test: x}"),
+        ("healthcheck: {test: x, interval: 0m0s}", "healthcheck: {test: x}"),
     ],
 )
 def test_zero_is_as_if_nothing_were_said(zero: str, unsaid: str) -> None:
