@@ -343,6 +343,8 @@ class AgentParticipant(Participant):
         return _effect(await asyncio.gather(*(self._tell(name, files[name]) for name in sorted(files))))
 
     async def _tell(self, name: str, document: Json) -> _Done:
+        if self._table.is_stopping(name):
+            return _Done()  # its lock is held for all of its grace, and this transaction holds its network
         async with self._table.locked(name), self._commands.take():
             node = self._table.committed(name)
             if node is None:

@@ -123,6 +123,10 @@ class NodeTable:
         """Note that nobody may bring these nodes back."""
         self._stopping.update(names)
 
+    def is_stopping(self, name: str) -> bool:
+        """Tell whether the stop of a node has begun, and not ended."""
+        return name in self._stopping
+
     def forget(self, name: str) -> None:
         """Note that a node has gone."""
         self._committed.pop(name, None)

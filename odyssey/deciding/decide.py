@@ -115,8 +115,8 @@ def decide(outlook: Outlook) -> Decisions:
             continue
         if any(node.host in outlook.lost and not outlook.state.drained(node) for node in outlook.state.nodes_of(key)):
             continue  # what starts now would hear of nodes that are just being taken out
-        goals += _drained(outlook, network)
-        if uninformed := list(_uninformed(outlook, network)):
+        goals += (drained := list(_drained(outlook, network)))
+        if uninformed := list(_uninformed(outlook, network, drained)):
             goals += uninformed
             continue
         members = _members(outlook, network)
@@ -328,16 +328,17 @@ def _member(outlook: Outlook, node: NodeState, network: Network) -> Member:
     )  # fmt: skip
 
 
-def _uninformed(outlook: Outlook, network: Network) -> Iterator[Decision]:
+def _uninformed(outlook: Outlook, network: Network, drained: Sequence[Decision]) -> Iterator[Decision]:
     """Nodes whose neighbour file is an older one: their agent was away, or they were started meanwhile."""
     state = outlook.state
+    retired = {name for one in drained if isinstance(one.goal, RetireGoal) for name in one.goal.nodes}
     shared = reachable(state, network)
     same = None if "peers" in shared else told("", shared)  # only peers are others for each node
 
     def behind(node: NodeState) -> bool:
         seen = outlook.sees(node)
         unwarned = node.phase == DRAINING and not node.lingers and seen.draining is False
-        return unwarned or seen.told not in ("", same or told(node.name, shared))
+        return node.name not in retired and (unwarned or seen.told not in ("", same or told(node.name, shared)))
 
     nodes = [
         node.name

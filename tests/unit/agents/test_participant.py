@@ -251,6 +251,25 @@ async def test_neighbours_change_the_state_document(stage: Stage) -> None:
     assert effect.degraded is None and len(stage.driver.neighbours_told) == 1
 
 
+async def test_news_does_not_wait_for_a_node_that_is_being_stopped(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    begun = asyncio.Event()
+
+    async def endless(*_: object) -> None:
+        begun.set()
+        await asyncio.Future()
+
+    await stage.add("t1")
+    monkeypatch.setattr(stage.driver, "stop", endless)
+    stop = asyncio.create_task(stage.commit(stage.tx("t2", operation(stop={"nodes": ["shop-app-3"]})), "stop"))
+    await begun.wait()
+    news = stage.tx("t3", operation(neighbours={"files": {"shop-app-3": neighbours("shop-app-3", 5)}}))
+    effect = await asyncio.wait_for(stage.commit(news, "neighbours"), PATIENCE)
+    assert effect.degraded is None and not stage.driver.neighbours_told
+    stop.cancel()
+
+
 async def test_a_stop_that_fails_is_raised_and_nobody_brings_the_node_back(stage: Stage) -> None:
     await stage.add("t1")
     stage.driver.fails["shop-app-3"] = "the engine does not answer"

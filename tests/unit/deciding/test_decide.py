@@ -409,6 +409,14 @@ def test_a_node_that_its_agent_does_not_know_stays_until_a_restart_and_then_goes
     assert cluster.revisions(name) == {2} and cluster.least == 3
 
 
+@pytest.mark.parametrize(("connections", "kind"), [(0, "retire"), (1, "tell")])
+def test_a_node_is_not_told_of_its_drain_while_it_is_retired(cluster: Cluster, connections: int, kind: str) -> None:
+    cluster.world.reach(WithdrawGoal("shop", "app", ("shop-app-1",), "it hangs", ill=True))
+    cluster.seen["shop-app-1"] = NodeSeen(healthy=False, draining=False)
+    outlook = replace(cluster.look(), left={"shop-app-1": connections}, since={"shop-app-1": cluster.now})
+    assert {one.goal.kind for one in decide(outlook).goals} & {"retire", "tell"} == {kind}
+
+
 def test_no_repair_waits_for_a_standby_node_that_its_agent_does_not_know() -> None:
     cluster = Cluster(running(platform({"app": network(1, count=3)})))
     cluster.world.reach(StartGoal("shop", "app", ("shop-app-4",), "a repair", 1))
