@@ -413,7 +413,7 @@ def _volume(spec: NodeSpec, volume: Volume, labels: Mapping[str, str]) -> dict[s
 
 def _nfs(volume: Volume, nfs: Mapping[str, str]) -> dict[str, Any]:
     """A volume that the engine mounts from an NFS server; it carries no label, because no host has its data."""
-    options = ",".join(filter(None, (f"addr={nfs['server']}", nfs.get("options"))))
+    options = ",".join(filter(None, (f"addr={nfs['server']}", nfs.get("options"), "nodev")))  # the last counts
     driver = {"Name": "local", "Options": {"type": "nfs", "device": f":{nfs['path']}", "o": options}}
     return {
         "Type": "volume", "Source": volume.name, "Target": volume.path,

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
 from agents.attached import Attached, Wish
+from agents.docker.archives import ArchiveError, screened
 from agents.docker.commands import Commands
 from agents.docker.containers import NETWORK, Container
 from agents.docker.engine import DockerEngine, DockerError
@@ -157,7 +157,9 @@ class DockerInside(Inside):
             what = f"write into {folder} of node {node}"
             line = await exchange(self._engine, await self._archive("PUT", what, node, folder))
             try:
-                await line.upload(_as_plain_tar(archive))
+                await line.upload(screened(archive))
+            except ArchiveError as error:
+                raise NodeError(f"cannot {what}: {error}") from error
             finally:
                 line.close()
 
@@ -165,16 +167,6 @@ class DockerInside(Inside):
         # Only of a PUT: a file does not take the place of a directory, nor the other way round.
         query = {"path": path, "noOverwriteDirNonDir": "true"}
         return Request(what, method, f"/containers/{await self._container(node)}/archive", query)
-
-
-async def _as_plain_tar(archive: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """The archive behind a header that says nothing, for the engine guesses a compression from the first bytes.
-
-    Docker before 29.5.1 may then run the container's own `xz` or `unpigz`, as root of the host (CVE-2026-41567).
-    """
-    yield tarfile.TarInfo.create_pax_global_header({})
-    async for piece in archive:
-        yield piece
 
 
 def _engine_time(text: str) -> str:

@@ -29,6 +29,7 @@ from agents.docker.containers import (
 from agents.docker.engine import DockerEngine, DockerError, require_whole
 from agents.docker.idle import idling
 from agents.docker.image import busybox
+from agents.docker.layers import Layers
 from agents.docker.orphans import Orphans
 from agents.docker.own import ALIVE, OwnContainers
 from agents.docker.processes import binds_another, unheard
@@ -84,6 +85,7 @@ class NodeContainers(OwnContainers):
         self._policy = policy
         self._grace = grace
         self._keep_log = keep_log
+        self._layers = Layers()
         self._orphans = Orphans(engine, files, grace)
         self._moved: dict[str, tuple[int, bool]] = {}  # by node, the answer of `reads_old_folder` for a process
 
@@ -358,6 +360,8 @@ class NodeContainers(OwnContainers):
         paths = replace(paths, volumes=declared)
         init = not is_init(found, spec.command, spec.container.get("entrypoint"))
         config = workload_config(spec, image, sandbox, labels, paths, self._policy, init=init)
+        if "MKNOD" not in config["HostConfig"]["CapAdd"]:  # with that it could make them itself
+            await self._layers.require_no_device(spec.image, found or {})
         if spec.idle:
             config = idling(config, found, await in_thread(busybox))
         try:

@@ -7,6 +7,7 @@ import asyncio
 import json
 import os
 import signal
+import tarfile
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -32,6 +33,7 @@ from tests.integration.agent_support import (
     WEB,
     Agent,
     DockerHost,
+    _web_archive,
     inside,
     neighbours,
     node_spec,
@@ -474,3 +476,16 @@ def test_the_test_namespace_is_left_again() -> None:
     with inside(HOST):
         assert os.readlink("/proc/thread-self/ns/net") != before
     assert os.readlink("/proc/thread-self/ns/net") == before
+
+
+async def test_an_image_with_a_disk_is_only_for_who_may_make_one(host: DockerHost, agent: Agent) -> None:
+    disk = tarfile.TarInfo("disk")
+    disk.type, disk.devmajor = tarfile.BLKTYPE, 7
+    host.client.import_image_from_data(disk.tobuf() + _web_archive(), "disk", "1")
+    spec = node_spec(image="disk:1", command=["/bin/busybox", "sleep", "600"], health=None)
+    tx = agent.transaction("t1", operation([spec]))
+    with pytest.raises(Refused, match="device node '/disk'"):
+        await agent.participant.prepare(tx)
+    assert "shop-app-1" not in host.names()
+    await agent.participant.abort(tx)
+    await agent.add("t2", {**spec, "container": {"capabilities": ["MKNOD"]}})

@@ -167,3 +167,10 @@ async def test_the_engine_is_given_nothing_to_decompress(site: Site, size: int, 
     code, _, told = await site.odysseyctl("cp", "-", f"{NODE}:/w/folder", data=archive)
     assert code and "cannot write into" in told and "zcat FILE" in told, told
     assert "w/folder/unpacked" not in site.trees()[1]
+
+
+async def test_no_device_node_goes_in(site: Site) -> None:
+    site.reset()
+    code, _, told = await site.odysseyctl("cp", "/dev/null", f"{NODE}:/w/folder")
+    assert code and "is a device node" in told, told
+    assert "w/folder/null" not in site.trees()[1]

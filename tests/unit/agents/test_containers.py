@@ -368,3 +368,10 @@ def test_a_node_gives_a_silent_peer_minutes_unless_its_network_says_otherwise() 
     pauses = [min(0.2 * 2**repeat, 120) for repeat in range(retries + 1)]
     assert sum(pauses[:-1]) > 150 and sum(pauses) < 360  # nothing is sent after the last pause
     assert tcp(keepalive_time="5", keepalive_intvl="2", retries2="15") == [5, 2, 15]
+
+
+def test_no_device_of_an_nfs_server_can_be_opened() -> None:
+    node = spec(volumes=[{"name": "nfs-1", "path": "/m", "nfs": {"server": "nas", "path": "/a", "options": "dev"}}])
+    mounts = workload_config(node, "sha256:1", "5a4d", {}, PATHS, Policy(), init=True)["HostConfig"]["Mounts"]
+    (mount,) = (one for one in mounts if one["Target"] == "/m")
+    assert mount["VolumeOptions"]["DriverConfig"]["Options"]["o"] == "addr=nas,dev,nodev"
