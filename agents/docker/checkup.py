@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -22,6 +23,7 @@ _MACVLAN = "link add p0 type veth peer name p1\nlink add link p0 name m0 type ma
 CONTAINERD_SINCE = 28
 """The first Docker that was seen to keep an image in containerd whose name a load takes; 26.1 deletes it."""
 _CONTAINERD = ["driver-type", "io.containerd.snapshotter.v1"]
+_OF_THE_SYSTEM = ("unix:///var/run/docker.sock", "unix:///run/docker.sock")
 _RESTORE = (
     'set "live-restore": true in /etc/docker/daemon.json, then: systemctl reload docker;'
     " dockerd must not have --live-restore=false as an option"
@@ -38,6 +40,8 @@ async def look(engine: DockerEngine, *, tagged: bool = False) -> tuple[list[Find
     try:
         info = await engine.prompt_info(ANSWER_SECONDS)
         found = list(_of_engine(info))
+        if engine.url in _OF_THE_SYSTEM and info.get("LiveRestoreEnabled"):
+            found += await asyncio.to_thread(lambda: list(_of_next_start(Path("/"))))
     except DockerError as error:
         hangs = f"Docker does not answer within {ANSWER_SECONDS:g} s" if "timed out" in str(error) else ""
         text = hangs or (f"Docker does not run at {engine.url}" if error.unreachable else str(error))
@@ -68,6 +72,26 @@ def _of_engine(info: Mapping[str, Any]) -> Iterator[Finding]:
         remedy = "boot without cgroup_disable=, and with cgroup_enable=memory; docker info names what is missing"
         yield Finding("warning", "limits", "the kernel does not limit memory and processors of containers", remedy)
     yield of_disk(Path(info["DockerRootDir"]), "disk of Docker")
+
+
+def _of_next_start(root: Path) -> Iterator[Finding]:
+    """Docker keeps live-restore when its file is written over, also through a reload, but not through a restart."""
+    file = root / "etc/docker/daemon.json"
+    try:
+        pid = (root / "run/docker.pid").read_text().strip()
+        options = (root / "proc" / pid / "cmdline").read_bytes()
+        said = file.read_bytes() if file.exists() else b""
+    except OSError:  # it was started in a way of its own, of which nothing can be told
+        return
+    if b"--live-restore" in options or b"--config-file" in options:
+        return
+    try:
+        if json.loads(said.strip() or b"{}").get("live-restore"):
+            return
+        text = f"{file} has lost live-restore: the next restart of Docker ends all nodes"
+    except (ValueError, AttributeError):
+        text = f"{file} holds no JSON object: Docker will not start again"
+    yield Finding("warning", "live-restore", text, 'make it one object that has "live-restore": true among its keys')
 
 
 def _of_programs() -> Iterator[Finding]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""What `doctor` learns of a host's kernel."""
+"""What `doctor` learns of a host's kernel, and of how its Docker was started."""
 
 from __future__ import annotations
 
@@ -28,3 +28,25 @@ async def test_a_kernel_that_cannot_filter_ipv6_senders_is_told_where_that_matte
     monkeypatch.setattr(checkup, "_of_engine", lambda info: ())
     findings, _ = await checkup.look(AsyncMock(), tagged=tagged)
     assert any("modprobe nft_fib_ipv6" in one.remedy for one in findings) is (tagged and ipv6)
+
+
+@pytest.mark.parametrize(
+    ("settings", "option", "told"),
+    [
+        ('{"insecure-registries": []}', "", True),
+        (None, "", True),
+        ('{"live-restore": true}\n{"debug": true}', "", True),
+        ('{"live-restore": true}', "", False),
+        ("{}", "--live-restore", False),
+        ("{}", "--config-file=/other", False),
+    ],
+)
+def test_live_restore_that_the_next_start_would_lose_is_told(
+    tmp_path: Path, settings: str | None, option: str, told: bool
+) -> None:
+    files = {"run/docker.pid": "7", "proc/7/cmdline": f"dockerd\0{option}\0", "etc/docker/daemon.json": settings}
+    for name, text in files.items():
+        if text is not None:
+            (tmp_path / name).parent.mkdir(parents=True)
+            (tmp_path / name).write_text(text)
+    assert [one.check for one in checkup._of_next_start(tmp_path)] == ["live-restore"] * told
