@@ -182,3 +182,16 @@ def test_the_list_of_packages_may_take_as_long_as_packing(
     monkeypatch.setattr("release.packages._add_debians", lambda *_: 0)
     build(sources, tmp_path / "dist", tmp_path / "cache", print)
     assert limits == [PACK_TIMEOUT]
+
+
+@pytest.mark.parametrize(("configured", "again"), [("", True), ("0.1.1", False)])
+def test_install_begins_anew_only_what_was_never_configured(tmp_path: Path, configured: str, again: bool) -> None:
+    (tmp_path / "Packages").write_text("Package: odyssey\nVersion: 1\n")
+    (tmp_path / "status").write_text(
+        "Package: odyssey-agent\nStatus: install ok unpacked\nVersion: 1\nArchitecture: all\n"
+        + (configured and f"Config-Version: {configured}\n")
+    )
+    stand_ins = "".join(f"alias {name}='echo {name}'\n" for name in ("dpkg", "apt-get", "apt-mark"))
+    (tmp_path / "install").write_text(stand_ins + (DEBIAN / "install").read_text(encoding="utf-8"))
+    said = run(["env", f"DPKG_ADMINDIR={tmp_path}", "sh", str(tmp_path / "install")])
+    assert said.startswith("dpkg --remove odyssey-agent\n") == again and " odyssey-agent=1" in said
