@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -17,6 +18,11 @@ TEMPLATE = (
     "volumes", "tasks", *CONTAINER,
 )  # fmt: skip
 """Fields of a network's document that a node keeps as they were when it was made."""
+
+_STACK = re.compile(
+    r"^[ \t]+(?:at .* \{\n(?: .*\n)*\}|(?:at|from) (?=.*(?::\d|\)$)).*|\.\.\. \d+ .*)$|^Node\.js v.*", re.MULTILINE
+)
+"""What Java, Ruby and Node.js print below an error."""
 
 BY_HAND = "by hand"
 """The reason of a pause that somebody asked for."""
@@ -92,7 +98,7 @@ def in_short(reason: str) -> str:
     first = first.removesuffix(" its last log lines:").rstrip(";")
     what, _, last = first.rpartition("; the last check: ")
     if not what or "before it was healthy" in what:
-        what, last = first, log.strip().rpartition("\n")[2].strip()
+        what, last = first, (_STACK.sub("", log).strip() or log.strip()).rpartition("\n")[2].strip()
     return f"{last} ({what})" if last else first
 
 

@@ -1,0 +1,23 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""The one line that is told of a failed start."""
+
+from __future__ import annotations
+
+import pytest
+
+from odyssey.model.revisions import in_short
+
+
+@pytest.mark.parametrize(
+    ("log", "told"),
+    [
+        ("up\nno acceptor\n\tfrom a.rb:5:in `run'\n\tfrom b.rb:4:in `main'\n", "no acceptor"),
+        ("failed\n\tat a.B.c(B.java:1)\nCaused by: refused\n\tat d.E.f(E.java:2)\n\t... 3 more", "Caused by: refused"),
+        ("Error: refused\n    at f (node:net:1:2) {\n  errno: -111\n}\n\nNode.js v18.19.0", "Error: refused"),
+        ("Traceback:\n    from a import b\nImportError: b", "ImportError: b"),
+        ("wrong settings:\n  at least one key is needed", "at least one key is needed"),
+        ("\tat a.B.c(B.java:1)\n\tat d.E.f(E.java:2)", "at d.E.f(E.java:2)"),
+    ],
+)
+def test_the_error_is_told_and_not_the_stack_below_it(log: str, told: str) -> None:
+    assert in_short(f"it ended; its last log lines:\n{log}") == f"{told} (it ended)"
