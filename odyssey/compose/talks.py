@@ -193,8 +193,15 @@ def mentions(draft: Draft, names: Sequence[str], only: str | None = None) -> Ite
         if not _NO_HOST.search(variable) and set(names).intersection(re.split(r"[,;\s]+", value)):
             yield f"its variable {variable}", port_beside(draft.service["environment"], variable)
     for where, text in draft.texts.items():
-        for port in _hosts(pattern, text) if only in (None, where) else ():
+        for port in _hosts(pattern, _without_upstreams(text, names)) if only in (None, where) else ():
             yield where, port
+
+
+def _without_upstreams(text: str, names: Sequence[str]) -> str:
+    """Beside ``upstream app {``, nginx means that group by ``http://app``, and not port 80 of a host."""
+    for name in set(re.findall(r"(?m)^[ \t]*upstream\s+([\w.-]+)\s*\{", text)).intersection(names):
+        text = re.sub(rf"://{re.escape(name)}(?![\w.:-])", "", text)
+    return text
 
 
 def port_beside(environment: Mapping[str, str], variable: str) -> int | None:

@@ -429,3 +429,9 @@ def test_nginx_proxy_gets_no_virtual_host_that_compose_keeps_from_it(where: str,
 def test_keys_that_are_secret_are_told_among_the_passwords() -> None:
     text = "services: {web: {image: a, environment: [ADMIN_KEY=x, ADMIN_KEY_MAXAGE=5, APP_KEY=x, PUBLIC_KEY=x]}}"
     assert any("in the document (web ADMIN_KEY, web APP_KEY)" in step for step in made(text).report.steps)
+
+
+def test_an_upstream_of_nginx_that_is_called_as_its_service_names_no_port() -> None:
+    text = "services:\n  web: {image: nginx, volumes: ['./nginx.conf:/etc/nginx.conf']}\n  app: {image: demo}"
+    site = "server { location / { proxy_pass http://app; } }\nupstream app {\n  server app:8080;\n}"
+    assert [list(one.ports) for one in made(text, nginx_conf=site).report.talks if not one.guessed] == [["8080/tcp"]]
