@@ -51,6 +51,7 @@ _PULL_CAUSES = (
     "429 Too Many Requests", "500 Internal Server Error", "502 Bad Gateway", "503 Service Unavailable",
     "deadline exceeded", "unexpected EOF", "failed to register layer", "no Host in request URL",
 )  # fmt: skip
+_NO_TLS = '; give it TLS, or add it to "insecure-registries" in /etc/docker/daemon.json and reload Docker'
 _RATE_LIMITED = '; the registry limits pulls: wait, or give it an account in "registries" of the inventory'
 EXEC_START = 10.0  # seconds after its time within which the engine has to begin a command
 
@@ -387,6 +388,7 @@ def _not_pulled(reference: str, said: str) -> str:
             said = said.replace(part, "")
     causes = _causes(said)
     advice = _RATE_LIMITED if "toomanyrequests" in causes or "429" in causes else ""
+    advice += _NO_TLS if "HTTPS client" in causes else ""
     return f"cannot pull image {reference}: {causes or 'an unusual error'} (the agent's log has Docker's words){advice}"
 
 

@@ -403,7 +403,10 @@ def login_advice(said: str, login: Mapping[str, str] | None) -> str | None:
     if not _NOT_LET_IN.search(said):
         return None
     if login is None:
-        return 'if it needs a password, name user and secret under "registries" of the inventory (docs/platform.md)'
+        return (
+            'if it needs a password, name user and secret under "registries" of the inventory,'
+            " with host and port as the image has them (docs/platform.md)"
+        )
     return f"user {login['user']} was not let in: odysseyctl secret set _cluster/{login['secret']} sets the password"
 
 

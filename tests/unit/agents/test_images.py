@@ -10,7 +10,7 @@ import pytest
 from docker.errors import NotFound
 
 from agents.docker.checkup import _of_engine
-from agents.docker.engine import DockerEngine, DockerError
+from agents.docker.engine import DockerEngine, DockerError, _not_pulled
 from agents.docker.images import Images, Stored, login_advice
 from agents.docker.volumes import declared_volumes, require_modest
 from agents.driver import NodeError
@@ -90,3 +90,7 @@ def test_an_image_cannot_fill_the_answers_of_its_host_with_volumes() -> None:
     assert (len(declared_volumes("a-b-1", few)), declared_volumes("a-b-1", many)) == (64, {})
     with pytest.raises(NodeError, match="declare fewer"):
         require_modest("a:1", many)
+
+
+def test_a_registry_without_tls_has_a_remedy() -> None:
+    assert '"insecure-registries"' in _not_pulled("r:5000/a", "http: server gave HTTP response to HTTPS client")
