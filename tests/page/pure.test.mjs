@@ -7,7 +7,7 @@ import {back, link, parse} from '../../web/static/address.js';
 import {signIn} from '../../web/static/api.js';
 import {edited, fields, read, titled, unapplied, written} from '../../web/static/draft.js';
 import {fabric, found, marks, pickOfFault, tiers} from '../../web/static/layout.js';
-import {lasted, rate, sum} from '../../web/static/words.js';
+import {COMMAND, lasted, rate, sum, unmended} from '../../web/static/words.js';
 
 const graph = (names, ...lines) => tiers({
   networks: names.map(network => ({network})),
@@ -152,4 +152,14 @@ test('a good link that gives no session names the header that a proxy may drop',
   await assert.rejects(answered(403), /403/);
   await answered(204, 503);
   await answered(204, 200);
+});
+
+test('a command ends before a remark in brackets', () => {
+  assert.equal('else: odysseyctl host join h3 (docs/install.md, step 4)'.match(COMMAND)[0], 'odysseyctl host join h3');
+});
+
+test('a failed call needs no look once the same has succeeded', () => {
+  const call = (on, state, began) => ({service: 'addPlatform', on, state, began, ended: began + 1});
+  const all = [call('a', 'failed', 9), call('a', 'done', 6), call('b', 'failed', 3), call('a', 'failed', 0)];
+  assert.deepEqual(unmended(all), [all[0], all[2]]);
 });

@@ -9,7 +9,7 @@ import {fabric} from './fabric.js';
 import * as layout from './layout.js';
 import {named, prose, sign, soft, steps, transaction, when} from './parts.js';
 import {tiers} from './tiers.js';
-import {clock, lasted, parted, plural, serving, some} from './words.js';
+import {clock, lasted, parted, plural, serving, some, unmended} from './words.js';
 
 const HAPPENED = 6, FAULTS = 6, FEW = 3, FAILED_SECONDS = 120;
 
@@ -63,7 +63,7 @@ function calls(state, all) {
 /** What needs a look stands open; what is over or routine is folded, and counted. */
 function going(state, act) {
   const {at, view} = state;
-  const failed = view.calls.filter(one => one.state === 'failed' && one.ended > view.time - FAILED_SECONDS);
+  const failed = unmended(view.calls).filter(one => one.ended > view.time - FAILED_SECONDS);
   const open = [...view.calls.filter(one => one.state === 'running'), ...failed.slice(0, FEW)];
   const ended = view.calls.filter(one => !open.includes(one));
   const rolling = view.networks.filter(one => !['done', 'failed'].includes(one.rollout.state));

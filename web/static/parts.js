@@ -3,12 +3,10 @@
 
 import {html, nothing} from './vendor/lit-html.js';
 import {choosing, link} from './address.js';
-import {parted, spoken} from './words.js';
+import {COMMAND, parted, spoken} from './words.js';
 
 const SIGNS = {critical: '✕', major: '▲', minor: '●', good: '✓'};
 const STEPS = {finished: '✓', aborted: '✕', waiting: '○'};
-const PROGRAMS = 'odysseyctl|systemctl|journalctl|docker restart|df -h', VERBS = 'tells|shows|says|puts|has|prints';
-const COMMAND = new RegExp(`\`([^\`]+)\`|((?:${PROGRAMS})\\s.*?)(?=$|[;,)]|\\s(?:${VERBS})\\s)`);
 
 /** What `make` gives for a value that is there. */
 export const when = (value, make) => (value ? make(value) : nothing);

@@ -55,3 +55,11 @@ export const spoken = text =>
 export const STATES = {
   serves: 'serves', standby: 'stands by', drains: 'drains', prepared: 'is being prepared', failed: 'has failed',
 };
+
+const PROGRAMS = 'odysseyctl|systemctl|journalctl|docker restart|df -h', VERBS = 'tells|shows|says|puts|has|prints';
+/** A command in a sentence. */
+export const COMMAND = new RegExp(`\`([^\`]+)\`|((?:${PROGRAMS})\\s.*?)(?=$|[;,)]|\\s\\(|\\s(?:${VERBS})\\s)`);
+
+/** The calls that have failed, and were not made again with success. */
+export const unmended = calls => calls.filter(one => one.state === 'failed' && !calls.some(later =>
+  later.state === 'done' && later.service === one.service && later.on === one.on && later.began >= one.ended));
