@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import AsyncIterator
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -71,3 +72,15 @@ async def test_a_replica_that_refuses_the_login_is_told(postgresql: PostgreSQL, 
         await becomes(f"host all all all reject\n{before}", 1)
     finally:
         await becomes(before, 0)
+
+
+async def test_a_password_that_ends_is_told_before(database: Postgres) -> None:
+    """Open sessions outlive it (pgbouncer 423), so the store would be away at some later day."""
+    await database._bulk.run("BEGIN")  # roles are of the whole server, and other tests must not see this
+    soon = str(datetime.now(UTC).date() + timedelta(days=20))
+    for end, told in (("infinity", 0), ("2999-01-01", 0), ("2020-01-01", 1), (soon, 1)):
+        await database._bulk.run(f"ALTER ROLE SESSION_USER VALID UNTIL '{end} {'' if end == 'infinity' else 'UTC'}'")
+        assert [end in risk for risk in await database.risks() if "VALID UNTIL" in risk] == [True] * told
+    await database._bulk.run("CREATE ROLE plain; GRANT SELECT ON ALL TABLES IN SCHEMA public TO plain")
+    await database._bulk.run("REVOKE SELECT ON pg_roles FROM PUBLIC; SET ROLE plain")
+    assert not [risk for risk in await database.risks() if "VALID UNTIL" in risk], "a hardened server does not tell"

@@ -90,6 +90,11 @@ SELECT risk FROM (VALUES
         'synchronous_standby_names has a *, so a backup tool can confirm a commit that no replica has')
 ) AS known (holds, risk) WHERE holds
 """
+_PASSWORD_ENDS = """
+SELECT concat('the password of ', rolname, ' is VALID UNTIL ',
+    to_char(rolvaliduntil AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI'), ' UTC; after that it opens no new connection')
+FROM pg_roles WHERE rolname = session_user AND rolvaliduntil < now() + interval '30 days'
+"""
 
 
 class _Connection:
@@ -243,6 +248,8 @@ class Postgres(Database):
 
     async def risks(self) -> Sequence[str]:
         risks = [risk for (risk,) in await self._bulk.run(_RISKS)]
+        if await self._bulk.run("SELECT 1 WHERE has_table_privilege('pg_roles', 'SELECT')"):
+            risks += [risk for (risk,) in await self._bulk.run(_PASSWORD_ENDS)]
         if len(servers := _servers(self._said)) > 1:
             risks += await asyncio.gather(*map(self._refusal, servers))
         return [f"PostgreSQL: {risk}" for risk in risks if risk]
