@@ -28,7 +28,7 @@ from odyssey.model.thresholds import Hold
 from odyssey.model.waits import Cause
 from odyssey.planning.balance import balanced, balanced_with
 from odyssey.planning.documents import neighbours, reachable, service_intent
-from odyssey.planning.names import cache_notes
+from odyssey.planning.names import cache_notes, family_notes
 from odyssey.planning.operations import Draft, listed
 from odyssey.planning.participants import PARTICIPANTS
 from odyssey.planning.quotas import quota_faults, quota_notes, to_judge
@@ -282,6 +282,7 @@ class Builder:
             *crowded(self.now, self.left_out), *volume_notes(self._before, self.now),
             *cache_notes(self._before, self.now), *quota_notes(self._before, self.now),
             *gathered(self._before, self.now), *crowded_members(self._before, self.now, self.left_out),
+            *family_notes(self._before, self.now),
         )  # fmt: skip
         steps = (*((FetchStep(tuple(self._fetches)),) if self._fetches else ()), *self._steps)
         return Plan(self._before.index, steps, changes, frozenset(locks) | reserved, notes, tuple(self.afterwards))

@@ -109,6 +109,26 @@ def resolver_notes(before: Snapshot, wanted: Platform) -> Iterator[str]:
         )
 
 
+def family_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
+    """Of each network that from now on has IPv6 and a way out without it, what an AAAA record there costs."""
+    if before.inventory is after.inventory and before.platforms == after.platforms:
+        return
+    for key, border in sorted(set(_without_ipv6(after)) - set(_without_ipv6(before))):
+        yield (
+            f"{key} has IPv6, but reaches beyond {border} by IPv4 only, so a program may wait minutes for a name that"
+            ' has both: give the border "prefix6" and "routes" of IPv6, and name both families in any "addresses"'
+        )
+
+
+def _without_ipv6(snapshot: Snapshot) -> Iterator[tuple[str, str]]:
+    borders = snapshot.inventory.fabric.borders if snapshot.inventory is not None else {}
+    for network in (one for platform in snapshot.platforms.values() for one in platform.networks.values()):
+        for name in network.reaches.keys() & borders.keys() if network.subnet6 is not None else ():
+            prefixes = network.reaches[name].prefixes or borders[name].routes or borders[name].prefixes
+            if all(prefix.version == 4 for prefix in prefixes):
+                yield network.key, name
+
+
 def _roams(network: Network | None) -> bool:
     return network is not None and any(not reach.prefixes for reach in network.reaches.values())
 
@@ -141,8 +161,9 @@ def _of_network(snapshot: Snapshot, zones: Zones, network: Network) -> Iterator[
         yield from _forward(INSIDE, name, addresses)
     else:
         return
-    if network.exposed_to:
-        yield from _forward(OUTSIDE, name, addresses)
+    borders = snapshot.inventory.fabric.borders.values() if snapshot.inventory is not None else ()
+    families = {prefix.version for one in borders if one.name in network.exposed_to for prefix in one.prefixes}
+    yield from _forward(OUTSIDE, name, (one for one in addresses if one is not None and one.version in families))
     for port, exposed in _ports(snapshot.platforms[network.platform], network):
         service = f"_{port['name']}._{port['protocol']}.{name}"  # RFC 2782
         yield from ((INSIDE, service, "SRV", f"0 100 {port['port']} {target}") for target in targets)

@@ -31,6 +31,14 @@ def named(document: Json | None = None, **zones: Any) -> Json:
     return {**(document or inventory()), "names": {**ZONES, **zones}}
 
 
+def with_ipv6(*routes: str) -> Json:
+    document = named()
+    edge = document["fabric"]["borders"]["edge"]
+    edge.update(prefix6="2001:db8:f::/64", gateway6="2001:db8:f::1", routes=[*edge["routes"], *routes])
+    edge["peer"]["address6"] = "2001:db8:f::2"
+    return document
+
+
 def world_of(*, there: bool = True, **networks: Json) -> World:
     """odyssey-names is connected if it is `there`."""
     world = World(snapshot({"inventory": named()}))
@@ -64,6 +72,7 @@ def test_only_admitted_nodes_have_names_and_only_those_with_a_weight_serve_their
 
 def test_a_service_address_stands_for_all_nodes_in_both_families_and_also_for_none() -> None:
     world = world_of(app=network(1, count=0, **service(1, six=True), **EXPOSED))
+    world.wish(wishes.set_inventory(with_ipv6()))
     for view in ("inside", "outside"):
         assert told(world, f"{view} app.shop A") == ["10.1.0.1"]
         assert told(world, f"{view} app.shop AAAA") == ["fd00:0:0:1::1"]
