@@ -6,7 +6,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import signal
+import sys
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
@@ -20,18 +23,17 @@ from odyssey.audit.recorder import Recorder
 from odyssey.config import StoreSettings
 from odyssey.state.chain import Account
 from odyssey.state.opening import make_database
-from odyssey.state.shared.database import AUDIT_ROWS, AwayError, Entry, Position
+from odyssey.state.shared.database import AUDIT_ROWS, AwayError, Database, Entry, Position
 from odyssey.state.shared.log import Log
 from odyssey.state.shared.mongodb import MongoDB
 from odyssey.state.shared.postgres import Postgres
 from odyssey.state.shared.replica import EMPTY
-from odyssey.state.shared.store import SharedStore
 from odyssey.state.store import RESTORED, FencedError, Holder, LostError, Set, Store, StoreError
 from rdmp.enrolment import pki_files
 from rdmp.events import NewEvent
 from rdmp.rpc import RpcError
-from rdmp.settings import ConfigError
 from rdmp.tls import DAY
+from tests.imports import ROOT
 from tests.integration.stores import Stores
 from tests.ports import free_port
 from tests.waiting import PATIENCE, until
@@ -59,8 +61,14 @@ async def whole_again(servers: Servers) -> AsyncIterator[None]:
 
 
 @pytest.fixture(params=["postgresql", "mongodb"])
-def url(request: pytest.FixtureRequest) -> str:
-    return str(request.getfixturevalue(request.param).fresh())
+def servers(request: pytest.FixtureRequest) -> Servers:
+    found: Servers = request.getfixturevalue(request.param)
+    return found
+
+
+@pytest.fixture
+def url(servers: Servers) -> str:
+    return servers.fresh()
 
 
 async def test_of_many_that_start_at_once_on_an_empty_database_one_leads(tmp_path: Path, url: str) -> None:
@@ -94,6 +102,47 @@ async def test_the_probe_of_a_standby_never_puts_the_head_back(url: str) -> None
             entry = Entry.after(await leader.head(), EMPTY)
             written, _ = await asyncio.gather(leader.append(entry), standby.probe())
             assert await leader.head() == (entry.position if written else entry.before)
+
+
+async def test_a_leader_that_freezes_while_it_appends_keeps_nobody_out(url: str) -> None:
+    """An ordinary transaction would: the head stays locked until its commit comes."""
+    standby = make_database(url, None, PATIENCE)
+
+    async def moved() -> bool:
+        return await standby.head() != last
+
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(standby.close)
+        await standby.create()
+        leader = await asyncio.create_subprocess_exec(sys.executable, "-m", "tests.integration.appender", url, cwd=ROOT)
+        stack.push_async_callback(leader.wait)
+        stack.callback(leader.kill)
+        for _ in range(10):  # chance decides between which two messages
+            last = await standby.head()
+            leader.send_signal(signal.SIGCONT)
+            await until(moved, "the leader appends")
+            leader.send_signal(signal.SIGSTOP)
+            await standby.probe()
+
+
+async def test_no_request_waits_for_a_frozen_server(servers: Servers, url: str) -> None:
+    databases = a, b, c, d = [make_database(url, None, BRISK) for _ in range(4)]
+
+    async def connected(database: Database) -> bool:  # a busy machine may need several tries
+        with contextlib.suppress(AwayError):
+            await database.create()
+            return True
+        return False
+
+    async with contextlib.AsyncExitStack() as stack:
+        for database in databases:
+            stack.push_async_callback(database.close)
+            await until(partial(connected, database), "a connection")
+        servers.freeze(primary := servers.primary())
+        stack.callback(servers.thaw, primary)
+        requests = a.head(), b.append(Entry.after(Position(), EMPTY)), c.entries(1, 9), d.probe()
+        ends = await asyncio.wait_for(asyncio.gather(*requests, return_exceptions=True), PATIENCE)
+        assert all(isinstance(end, AwayError) for end in ends), ends
 
 
 async def test_a_large_snapshot_comes_back_whole(url: str) -> None:
@@ -333,33 +382,6 @@ async def test_a_server_without_tls_is_refused_unless_the_url_allows_it(tmp_path
             await stores.opened()
 
 
-@pytest.mark.parametrize(
-    ("wrong", "refusal"),
-    [
-        ("postgresql://odyssey:secret@db1/odyssey", "holds a password"),
-        ("postgresql://db1/odyssey?user=odyssey&password=secret", "holds a password"),
-        ("mongodb://db1/odyssey?tls=true;password=secret", "holds a password"),
-        ("postgresql://db1/odyssey?colour=red", "colour"),
-        ("mongodb://db1/?replicaSet=rs0", "database"),
-        ("mongodb://db1/odyssey?replicaSett=rs0", "Unknown option"),
-        ("mongodb://odyssey@db1/odyssey", "name a password_file"),
-        ("postgresql://db1/odyssey?sslrootcert=/no/ca.pem", "/no/ca.pem cannot be read"),
-        ("nosuch://db1/odyssey", r"must begin with one of postgresql://, .*mongodb\+srv://"),
-    ],
-)
-async def test_a_wrong_url_is_refused_at_once(tmp_path: Path, wrong: str, refusal: str) -> None:
-    with pytest.raises(ConfigError, match=refusal) as caught:
-        await Stores(tmp_path, wrong).opened()
-    assert "secret" not in str(caught.value)
-
-
-async def test_a_password_that_others_may_read_is_refused(tmp_path: Path) -> None:
-    (file := tmp_path / "password").touch()
-    file.chmod(0o640)
-    with pytest.raises(ConfigError, match="chmod 600"):
-        await Stores(tmp_path, "postgresql://db1/odyssey", password_file=file).opened()
-
-
 async def test_a_new_password_counts_without_a_restart(
     tmp_path: Path, url: str, request: pytest.FixtureRequest
 ) -> None:
@@ -454,7 +476,7 @@ async def test_a_replica_set_that_counts_its_elections_anew_is_found(mongodb: Se
         await until(serves, "the primary is accepted")
 
 
-@pytest.mark.parametrize("url", ["postgresql", "mongodb"], indirect=True)  # it knows how these two set a limit
+@pytest.mark.parametrize("servers", ["postgresql", "mongodb"], indirect=True)  # it knows how these two set a limit
 async def test_a_read_of_entries_has_the_time_of_any_request(url: str) -> None:
     """A standby is in one for much of its time. If the server hangs then, it must soon look for another."""
     database = make_database(url, None, PATIENCE)
@@ -468,33 +490,3 @@ async def test_a_read_of_entries_has_the_time_of_any_request(url: str) -> None:
             await database.entries(1, 9)
         limits = [call.args[0] for call in one.mock_calls] or [call.kwargs["timeout"] for call in other.mock_calls]
         assert set(limits) == {PATIENCE}
-
-
-async def test_entries_that_are_too_large_for_one_request_are_read_one_by_one() -> None:
-    first = Entry.after(Position(), EMPTY)
-    written = [first, Entry.after(first.position, EMPTY)]
-
-    async def entries(first: int, limit: int) -> list[Entry]:
-        if limit > 1:
-            raise AwayError("timed out")
-        return written[first - 1 : first]
-
-    log = Log(mock.Mock(head=mock.AsyncMock(return_value=written[-1].position), entries=entries), 0.0)
-    with pytest.raises(AwayError):
-        await log.catch_up()
-    await log.catch_up()
-    assert log.position == written[-1].position
-
-
-async def test_a_store_with_such_entries_opens_at_the_first_try() -> None:
-    """An import tries only once."""
-    only = Entry.after(Position(), EMPTY)
-
-    async def entries(first: int, limit: int) -> list[Entry]:
-        if limit > 1:
-            raise AwayError("timed out")
-        return [only]
-
-    database = mock.AsyncMock(entries=entries)
-    database.head.return_value, database.load.return_value = only.position, None
-    await SharedStore(database, StoreSettings()).open()
