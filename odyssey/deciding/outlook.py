@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property, wraps
@@ -60,9 +59,9 @@ class Tries:
     ill: int = 0
     hosts: frozenset[str] = frozenset()
 
-    def at_host_of(self, failure: str) -> Tries:
-        """The same with the host that has refused a start. Its name comes before anything that a node has printed."""
-        return replace(self, hosts=self.hosts.union(re.findall(r"(\S+) voted no: ", failure)[:1]))
+    def on(self, host: str) -> Tries:
+        """The same with a further host that has refused a start."""
+        return replace(self, hosts=self.hosts | {host})
 
 
 @dataclass(frozen=True)

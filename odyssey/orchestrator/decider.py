@@ -429,12 +429,12 @@ class Decider:
         elif (needed := away or self._missing(decision)) is not None:
             reason = f"{needed}, which it needs, was away or had just begun to serve; {error['message']}"
             self._refused[_revision(goal)] = Tries(1, self._now(), reason)
-        elif not error.get("refused"):
+        elif (host := error.get("host")) is None:
             cause = Cause.OUT_OF_ORDER if OUT_OF_ORDER in error["message"] else Cause.OTHER  # a vote has only words
             self._refused[_revision(goal)] = Tries(1, self._now(), str(error["message"]), cause)
         else:
             self._blame(_revision(goal), str(error["message"]), since)
-            self._tries[_revision(goal)] = self._tries[_revision(goal)].at_host_of(error["message"])
+            self._tries[_revision(goal)] = self._tries[_revision(goal)].on(host)
 
     def _rest(self, decision: Decision) -> None:
         """Try something again after a while only: what kept it from being done may last, and each try is stored."""

@@ -84,7 +84,7 @@ class Precedence:
             return OUTDATED
         if outcome.record.state == "committed":
             work.notes.update(outcome.notes)
-        if outcome.refused and not (work.own or outcome.avoid):
+        if outcome.refused_by and not (work.own or outcome.avoid):
             self._failed |= dict.fromkeys(_revisions(step), str(outcome.record.reason))
         return End.after(step.title, outcome) or (OUTDATED if not last and work.outdated else None)
 

@@ -41,13 +41,13 @@ class Outcome:
     """How a transaction ended.
 
     `avoid` are the hosts and standby nodes that kept it from being committed, and why: without them it may succeed.
-    `refused` tells whether a host tried its part and could not do it: nobody was only away.
+    `refused_by` is the host that tried its part and could not do it; None if somebody was only away.
     `notes` tells by switch and text whether a note for the operator begins or ends (False) with its commit.
     """
 
     record: TxRecord
     avoid: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    refused: bool = False
+    refused_by: str | None = None
     notes: Mapping[tuple[str, str], bool] = dataclasses.field(default_factory=dict)
 
 
@@ -114,7 +114,7 @@ class StepRunner:
         progress({"kind": "tx", **told, "state": state, "reason": ended.reason})
         if not own:  # what odysseyd wants itself is decided anew
             avoid.update(self._leadership.lost_in(ended))
-        return Outcome(ended, avoid if ended.state == "aborted" else {}, bool(refusals), notes)
+        return Outcome(ended, avoid if ended.state == "aborted" else {}, next(iter(refusals), None), notes)
 
     async def may_succeed(self, record: TxRecord) -> bool:
         """Tell whether an aborted transaction may succeed once more, without a controller or odyssey-names."""

@@ -254,7 +254,8 @@ class End:
         record = outcome.record
         if record.state != "committed":
             error = {"code": "aborted", "message": f"{title}: {record.reason}", "transaction": record.id}
-            return cls("failed", {**error, "refused": outcome.refused}, outcome.avoid)
+            host = outcome.refused_by
+            return cls("failed", {**error, "refused": host is not None, "host": host}, outcome.avoid)
         if not record.finished:
             text = f"{title}: decided, but {', '.join(record.missing())} did not confirm yet; it is repeated until done"
             if way := past_a_switch(record.id, record.state, record.awaited()):

@@ -25,6 +25,7 @@ from odyssey.state.decisions import StoreDecisionLog
 from odyssey.state.sqlite import SqliteStore
 from odyssey.state.view import StateView
 from rdmp.records import TxRecord
+from rdmp.roles import reserved_role
 from rdmp.rpc import RpcError
 from tests.unit.planning.worlds import inventory
 from tests.waiting import PATIENCE
@@ -128,7 +129,8 @@ class Runner:
         else:
             record = await self._log.decide(tx, record.revision, "committed", None)
         record = record if fate == "open" else await self._log.advance(tx, record.revision, {}, {}, True)
-        return Outcome(record, refused=self.refuses)
+        hosts = (name for name in step.participants if reserved_role(name) is None)
+        return Outcome(record, refused_by=next(hosts, None) if self.refuses else None)
 
     async def do_without(self, hosts: Mapping[str, str]) -> None:
         self.given_up += hosts

@@ -210,7 +210,7 @@ async def test_a_start_with_ports_that_were_corrected_meanwhile_speaks_against_n
 
     async def fails(*_: Any) -> Json:
         world.view.apply(world.view.index, {"platform/shop": document(5432)})
-        return {"state": "failed", "error": {"message": "not healthy", "refused": True}}
+        return {"state": "failed", "error": {"message": "not healthy", "refused": True, "host": "h1"}}
 
     await world.apply(document(5433))
     world.participants.hosts.remove("h3")

@@ -29,8 +29,8 @@ async def tries(world: World, count: int, *damaged: str) -> None:
         host = next((one for one in damaged if one in step.participants and step.title.startswith("start")), None)
         (failing.add if host else failing.discard)(step.title)
         outcome = await transact(tx, number, step, *more)
-        reason = f"{host} voted no: it printed: h9 voted no: a lie"
-        return Outcome(replace(outcome.record, reason=reason), refused=True) if host else outcome
+        reason = "it printed: h9 voted no: a lie"
+        return Outcome(replace(outcome.record, reason=reason), refused_by=host) if host else outcome
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(starts, "PAUSES", (0.0,) * HELD)

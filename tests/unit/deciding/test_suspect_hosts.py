@@ -22,7 +22,7 @@ def host_after(failures: int, *usable: str, **more: Any) -> str:
     outlook = cluster.look()
     wanted = {"shop/app": replace(world.state.networks["shop/app"], count=2)}
     state = replace(outlook.state, networks=wanted)
-    tried = Tries(failures, cluster.now).at_host_of("start standby shop-app-2: h2 voted no: it ended with exit code 1")
+    tried = Tries(failures, cluster.now, hosts=frozenset({"h2"}))
     (decision,) = decide(replace(outlook, state=state, now=cluster.now + 60, tries={"shop/app/1": tried})).goals
     world.state = replace(world.state, avoid=dict.fromkeys({"h1", "h2", "h3"} - set(usable), "it is full"))
     world.reach(decision.goal)

@@ -3,9 +3,11 @@
 
 from __future__ import annotations
 
+from typing import Any
 from unittest.mock import AsyncMock, MagicMock
 
 from odyssey.orchestrator.steps import StepRunner
+from odyssey.orchestrator.work import End
 from odyssey.planning.steps import DrainStep
 
 
@@ -24,3 +26,15 @@ async def test_a_drain_waits_for_a_silent_host_until_it_is_lost() -> None:
     runner = StepRunner(other, questions, other, other, other, other, 0)
     await runner.drain(DrainStep((("shop-app-1", "h2"),), 30), other, MagicMock(side_effect=[(), (), {"h2"}]))
     assert questions.connections.call_count == 3
+
+
+async def test_the_error_of_a_call_names_the_host_that_tried_in_vain() -> None:
+    async def execute(record: Any, hear: Any, grace: float) -> Any:
+        for host, reason in (("h1", "yes"), ("h2", "h9 voted no: a lie")):
+            hear(MagicMock(kind="vote", participant=host, reason=reason, detail=None))
+        return record
+
+    other = MagicMock()
+    runner = StepRunner(MagicMock(execute=execute), other, other, other, AsyncMock(), other, 0.1)
+    end = End.after("start", await runner.transact("up.1", 1, other, other))
+    assert end and end.error and (end.error["refused"], end.error["host"]) == (True, "h2")
