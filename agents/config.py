@@ -11,6 +11,7 @@ from agents.docker.containers import Policy
 from agents.docker.engine import DockerLimits
 from agents.exchange import ExchangeLimits
 from agents.libvirt.settings import Libvirt
+from agents.metrics.meter import EndpointLimits
 from agents.participant import AgentLimits
 from rdmp.defaults import default_folder
 from rdmp.settings import Address, MemberSettings, Rule
@@ -20,8 +21,8 @@ _CLASSES = Rule('a list of "module:Class"', (list,), lambda names: all(isinstanc
 
 
 @dataclass(frozen=True, slots=True)
-class Metrics:
-    """Own sources of metrics, each as `module:Class`."""
+class Metrics(EndpointLimits):
+    """The limits of endpoints, and own sources of metrics, each as `module:Class`."""
 
     sources: Annotated[tuple[str, ...], _CLASSES] = ()
 

@@ -84,7 +84,8 @@ async def run(config: Config) -> None:
         exchange = Exchange(member.identity, member.files, config.exchange, member.revoked)
         images = Images(engine, owner, exchange, secrets, config.state_dir)
         participant = AgentParticipant(
-            driver, owner.host, member.publish, vault, config.limits, images, driver.copies(exchange), sources
+            driver, owner.host, member.publish, vault, config.limits, images, driver.copies(exchange), sources,
+            config.metrics,
         )
         hypervisor = _hypervisor(config, member)
         whole = WithMachines(participant, owner.host, hypervisor)

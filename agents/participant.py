@@ -21,6 +21,7 @@ from agents.driver import HostDriver, HostUnreachable, NodeError, NodeFacts, Nod
 from agents.exits import OUT_OF_MEMORY, advice_for
 from agents.health import Overdue, Probe, Unhealthy, other_ports, until_healthy
 from agents.metrics import MetricSource
+from agents.metrics.meter import EndpointLimits
 from agents.metrics.sampler import Sampler
 from agents.restore import Publish, Restorer
 from agents.spec import Committed, Health, NodeSpec, Operation
@@ -63,6 +64,7 @@ class AgentParticipant(Participant):
     def __init__(
         self, driver: HostDriver, host: str, publish: Publish, vault: Vault, limits: AgentLimits | None = None,
         images: Images | None = None, copies: Copies | None = None, sources: Sequence[MetricSource] = (),
+        endpoints: EndpointLimits | None = None,
     ) -> None:
         self._driver = driver
         self._host = host
@@ -87,7 +89,7 @@ class AgentParticipant(Participant):
             interval=self._limits.restore_interval,
             parallel=self._limits.parallel_restores,
         )
-        self.sampler = Sampler(driver, self._table, sources)
+        self.sampler = Sampler(driver, self._table, sources, endpoints)
         self._answers = Answers(
             driver, self._table, host, self._used, self._limits.parallel_commands, vault, images, copies, self.sampler,
             self.dials,

@@ -10,7 +10,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from agents.attachment import device
@@ -27,12 +27,20 @@ INBOUND = "inboundConnections"
 LOOK_INTERVAL = 1.0  # seconds between two looks at a node's NICs and inbound connections
 RECOUNT_SECONDS = 3.0  # after a SYN in which its connection may yet appear
 STALE_SECONDS = 3.0  # without a sample, after which watched rates begin anew
-SLOW_READ_SECONDS = 10.0  # for an answer of an endpoint that is slow; Prometheus' usual scrape_timeout
-SLOW_SECONDS = 60.0  # for which an endpoint counts as slow after it took READ_SECONDS
 WARN_INTERVAL = 300.0  # seconds between two warnings about one source of one node
 SHOWN = 300  # characters of a reason
 
 _log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class EndpointLimits:
+    """Seconds for a Prometheus endpoint that has taken `READ_SECONDS`."""
+
+    slow_timeout: float = 10.0
+    """For each further answer; Prometheus' usual scrape_timeout."""
+    slow_period: float = 60.0
+    """For which it counts as slow."""
 
 
 def _percent(part: float | None, whole: float, most: float = math.inf) -> float | None:
@@ -73,7 +81,10 @@ def find(spec: NodeSpec, pid: int, container: str) -> NodeHandle:
 class Meter:
     """The kernel's counters are read when somebody asks; what takes longer is read ahead by `run`."""
 
-    def __init__(self, spec: NodeSpec, node: NodeHandle, watched: Callable[[], Collection[str]]) -> None:
+    def __init__(
+        self, spec: NodeSpec, node: NodeHandle, watched: Callable[[], Collection[str]],
+        limits: EndpointLimits | None = None,
+    ) -> None:  # fmt: skip
         """`watched` tells which of the node's metrics odysseyd asks for at the moment."""
         self.spec: NodeSpec = spec
         self.node: NodeHandle = node
@@ -81,9 +92,11 @@ class Meter:
         self.arrivals: namespace.Arrivals = namespace.Arrivals()
         self.inbound: int | None = None
         self._watched = watched
+        self._limits = limits or EndpointLimits()
         # Apart, so that `usage` cannot move a connection out of the window before `load` has seen it.
         self._load, self._usage = Rates(STALE_SECONDS), Rates(math.inf)
         self._by_source: dict[MetricSource, Values] = {}
+        self._asked: dict[MetricSource, float] = {}  # when, for those values
         self._app: Values = {}
         self._quiet: dict[str, float] = {}
         self._refused_forks = 0
@@ -91,6 +104,11 @@ class Meter:
     def load(self, names: Collection[str]) -> Values:
         """Sample these metrics; what cannot be read is left out."""
         return self._sample(names, self._load)
+
+    def age(self, names: Collection[str]) -> float:
+        """Seconds since the oldest value of these metrics was asked for; those of the kernel are always new."""
+        asked = {name: self._asked[one] for one, values in self._by_source.items() for name in names if name in values}
+        return time.monotonic() - min(asked.values()) if asked else 0.0
 
     def usage(self) -> Values:
         """Sample all metrics; rates are means since the call before."""
@@ -176,10 +194,10 @@ class Meter:
         rates, slow_until = Rates(math.inf), -math.inf
         while True:
             begun = time.monotonic()
-            found = await self._read(source, SLOW_READ_SECONDS if begun < slow_until else READ_SECONDS)
+            found = await self._read(source, self._limits.slow_timeout if begun < slow_until else READ_SECONDS)
             if isinstance(source, PrometheusSource) and time.monotonic() - begun >= READ_SECONDS:
-                slow_until = time.monotonic() + SLOW_SECONDS
-            self._by_source[source] = rates.application(time.monotonic(), found)
+                slow_until = time.monotonic() + self._limits.slow_period
+            self._by_source[source], self._asked[source] = rates.application(time.monotonic(), found), begun
             self._app = {name: value for values in self._by_source.values() for name, value in values.items()}
             await asyncio.sleep(begun + source.interval - time.monotonic())
 

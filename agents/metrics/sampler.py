@@ -12,7 +12,7 @@ from typing import Any
 
 from agents.driver import HostDriver, NodeError
 from agents.exits import OUT_OF_PROCESSES
-from agents.metrics.meter import STALE_SECONDS, Meter, find
+from agents.metrics.meter import STALE_SECONDS, EndpointLimits, Meter, find
 from agents.metrics.source import MetricSource
 from agents.metrics.values import Reports, Values, document
 from agents.namespace import NamespaceGone
@@ -26,6 +26,7 @@ LOOK_PAUSE = 0.25  # seconds between two looks for new nodes
 RETRY_PAUSE = 1.0  # seconds until the host is asked again for a node that does not run
 DEFECT_PAUSE = 30.0  # seconds until a node is measured again after an error that nobody expected
 PARALLEL_FINDS = 2  # questions to the host at once; transactions need it more
+USUAL_AGE = 2.0  # seconds that are not told: one between two reads of a source, and one for its answer
 TURN_SECONDS = 0.005  # of sampling, after which other work gets its turn
 
 _log = logging.getLogger(__name__)
@@ -34,10 +35,14 @@ _log = logging.getLogger(__name__)
 class Sampler:
     """The metrics of all committed nodes."""
 
-    def __init__(self, driver: HostDriver, table: NodeTable, sources: Sequence[MetricSource] = ()) -> None:
+    def __init__(
+        self, driver: HostDriver, table: NodeTable, sources: Sequence[MetricSource] = (),
+        limits: EndpointLimits | None = None,
+    ) -> None:  # fmt: skip
         self._driver = driver
         self._table = table
         self._sources = sources
+        self._limits = limits
         self._meters: dict[str, Meter] = {}
         self._followed: set[str] = set()
         self._inherited: set[str] = set()  # they ran before this agent, and were not measured since
@@ -79,7 +84,7 @@ class Sampler:
             if process is None or node is None:
                 return
             handle = await asyncio.to_thread(find, node.spec, *process)
-        meter = self._meters[name] = Meter(node.spec, handle, lambda: self._watched(handle.network))
+        meter = self._meters[name] = Meter(node.spec, handle, lambda: self._watched(handle.network), self._limits)
         if name in self._inherited:
             self._inherited.remove(name)
             meter.lacked_processes()  # what the kernel has counted so far may be weeks old
@@ -136,5 +141,11 @@ class Sampler:
                 if (deadbands := watch.get(meter.node.network)) is not None
             }
             if (message := reports.message(now, nodes)) is not None:
-                await progress(message)
+                await progress(message | self._ages(watch))
             await asyncio.sleep(SAMPLE_INTERVAL - time.monotonic() % SAMPLE_INTERVAL)
+
+    def _ages(self, watch: Mapping[str, Values]) -> dict[str, Values]:
+        """The field `ages` of a message, if any node has old values."""
+        ages = {name: meter.age(watch.get(meter.node.network, ())) for name, meter in self._meters.items()}
+        old = {name: round(age, 1) for name, age in ages.items() if age > USUAL_AGE}
+        return {"ages": old} if old else {}

@@ -32,6 +32,8 @@ class Report:
 
     at: float
     nodes: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
+    ages: Mapping[str, float] = field(default_factory=dict)
+    """By node, how many seconds old the values of a slow source were then."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,23 +53,27 @@ class Load:
     reports: Mapping[str, Report] = field(default_factory=dict)
     demands: Mapping[str, Demand] = field(default_factory=dict)
 
-    def age(self, node: NodeState) -> float:
+    def silence(self, node: NodeState) -> float:
         """Seconds since the agent of a node was heard; infinite if it never was."""
         return self.now - self.reports[node.host].at if node.host in self.reports else math.inf
 
+    def age(self, node: NodeState) -> float:
+        """Seconds since its oldest value was read. Only for people: the agent knows when a value counts no more."""
+        return self.silence(node) + self.reports.get(node.host, Report(0.0)).ages.get(node.name, 0.0)
+
     def value(self, node: NodeState, metric: str) -> float | None:
         """A metric of a node; None if it is missing or stale."""
-        return self.reports[node.host].nodes.get(node.name, {}).get(metric) if self.age(node) <= STALE else None
+        return self.reports[node.host].nodes.get(node.name, {}).get(metric) if self.silence(node) <= STALE else None
 
     def values(self, nodes: Sequence[NodeState], metric: str) -> list[float]:
         """A metric of the nodes that have it. Those of a silent agent serve on, and get the mean of the others."""
         known = [value for node in nodes if (value := self.value(node, metric)) is not None]
-        return known and known + [_OVER["mean"](known)] * sum(self.age(node) > STALE for node in nodes)
+        return known and known + [_OVER["mean"](known)] * sum(self.silence(node) > STALE for node in nodes)
 
     def blind(self, nodes: Sequence[NodeState], *metrics: str) -> str:
         """The first value that is not known, in words; empty if all are."""
         for node in nodes:
-            if (age := self.age(node)) > STALE:
+            if (age := self.silence(node)) > STALE:
                 told = f"its last values are {age:.0f} s old" if age < math.inf else "it has told no values"
                 return f"the agent of {node.host} is silent about {node.name}: {told}"
             for metric in metrics:

@@ -80,7 +80,7 @@ class Reports:
         if len(before) > len(self._view.documents) + _PAGE:
             before = {}
         news = {node: flat(metrics or {}) for node, metrics in told["nodes"].items()}
-        self.newest[host] = Report(time.monotonic(), {**before, **news})
+        self.newest[host] = Report(time.monotonic(), {**before, **news}, told.get("ages", {}))
         if news:
             self._changed()
 

@@ -18,6 +18,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 import schemas
+from agents.config import Metrics
 from agents.metrics import MetricSource, NodeHandle
 from agents.metrics.application import ANSWER_LIMIT, SAMPLE_LIMIT, ControlSource, PrometheusSource, sums
 from agents.metrics.cgroup import Cgroup, folders
@@ -312,11 +313,13 @@ def test_a_source_that_cannot_be_made_is_a_fault_of_the_configuration(name: str)
         load_source(name)
 
 
-@pytest.mark.parametrize(("remembered", "last"), [(PATIENCE, {"app.q": 9}), (0, {})])
+@pytest.mark.parametrize(
+    ("timeout", "remembered", "last"), [(PATIENCE, PATIENCE, {"app.q": 9}), (PATIENCE, 0, {}), (0.01, PATIENCE, {})]
+)
 async def test_an_endpoint_that_turns_slow_loses_its_old_value_and_then_gets_more_time(
-    monkeypatch: pytest.MonkeyPatch, remembered: float, last: Mapping[str, float]
+    monkeypatch: pytest.MonkeyPatch, timeout: float, remembered: float, last: Mapping[str, float]
 ) -> None:
-    meter = Meter(spec(), NODE, tuple)
+    meter = Meter(spec(), NODE, tuple, Metrics(slow_timeout=timeout, slow_period=remembered))
     seen: list[Mapping[str, float]] = []
 
     class Overloaded(PrometheusSource):
@@ -331,9 +334,31 @@ async def test_an_endpoint_that_turns_slow_loses_its_old_value_and_then_gets_mor
 
     monkeypatch.setattr("agents.metrics.meter.time", Mock(monotonic=lambda: max(1, len(seen))))
     monkeypatch.setattr("agents.metrics.meter.READ_SECONDS", 0.01)
-    monkeypatch.setattr("agents.metrics.meter.SLOW_SECONDS", remembered)
     async with asyncio.TaskGroup() as group:
         task = group.create_task(meter._poll(Overloaded(Exposition(80, "/"), "")))
         await until(lambda: len(seen) > 4)
         task.cancel()
     assert seen[1:5] == [{"app.q": 1}, {}, last, last]
+
+
+@pytest.mark.parametrize(("metric", "took", "ages"), [("app.q", 8, {NODE.name: 8}), ("app.q", 1, None), ("x", 8, None)])
+async def test_a_report_tells_the_age_of_values_that_stand_for_long(
+    monkeypatch: pytest.MonkeyPatch, metric: str, took: float, ages: Mapping[str, float] | None
+) -> None:
+    clock, progress = Mock(return_value=100), AsyncMock()
+    monkeypatch.setattr("agents.metrics.meter.time", Mock(monotonic=clock))
+
+    async def read(node: NodeHandle) -> Mapping[str, float]:
+        clock.return_value += took
+        return {"q": 5}
+
+    sampler = Sampler(FakeDriver(), NodeTable())
+    meter = sampler._meters[NODE.name] = Meter(spec(), NODE, tuple)
+    async with asyncio.TaskGroup() as group:
+        polling = group.create_task(meter._poll(Mock(read=read, interval=3600)))
+        call = group.create_task(sampler.call("load", {"watch": {"shop/app": {metric: 0}}, "seconds": 3600}, progress))
+        await until(lambda: progress.called)
+        polling.cancel()
+        call.cancel()
+    schemas.check("agent-answers#/$defs/load", told := progress.call_args.args[0])
+    assert told.get("ages") == ages
