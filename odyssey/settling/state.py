@@ -346,7 +346,9 @@ class _Settling:
         assert network is not None
         admitted = {node.name for node in self.state.admitted(key)}
         waiting = {one.name for one in self.state.left_behind() if one.key == key and network.stateful}
-        unseen, scaled = self._out_of_sight(key), len(admitted) != len(store.nodes_of(key, ADMITTED))
+        away, scaled = self._out_of_sight(key), len(admitted) != len(store.nodes_of(key, ADMITTED))
+        wanted = {**state.returning, **{one.name: str(one.address) for one in store.admitted(key)}}
+        unseen = {name: wanted[name] for name in away if name in wanted}
         count = len({*admitted, *unseen, *(waiting if scaled else state.returning)})
         if self._adopt and (scaled or (unseen and count > state.count)):  # a new node may hide that one is missing
             if count > network.scale.max and not self.state.rollout(key).active:
@@ -357,17 +359,17 @@ class _Settling:
             state = replace(state, count=count, returning={**state.returning, **unseen})
         if admitted != {node.name for node in store.admitted(key)}:
             state = replace(state, returning=returning(replace(store, fenced=self.state.fenced), self.state, state))
-        self.notes += [_unseen_note(state, name) for name in unseen]
+        self.notes += [_unseen_note(state, name) for name in away]
         if state.slots != store.networks.get(key, state).slots and admitted == {n.name for n in store.admitted(key)}:
             self.notes.append(f"weights of the nodes of {key} are those of the store")
         if (state := balanced(self.state, state)) != self.state.networks[key]:
             self._set({naming.network_document(key): state.document()})
 
-    def _out_of_sight(self, key: str) -> dict[str, str]:
-        """Addresses of nodes that serve in the store, and whose data is on a host that is not heard: it may be lost."""
-        gone = (node for node in self._store.admitted(key) if node.name not in self.state.nodes)
+    def _out_of_sight(self, key: str) -> list[str]:
+        """Nodes that do not run, and whose data is on a host that is not heard: they may be lost with it."""
         unheard = self.state.inventory.hosts.keys() - self._agents.keys() if self.state.inventory else set()
-        return {one.name: str(one.address) for one in gone if self.state.networks[key].homes.get(one.name) in unheard}
+        homes = self.state.networks[key].homes
+        return sorted(name for name, host in homes.items() if host in unheard and name not in self.state.nodes)
 
     def _traces(self, seq: int | None) -> tuple[dict[str, Mapping[str, str]], dict[str, list[tuple[str, Json]]]]:
         """By network a host that each node's volumes have been on, and by node the notes of their use on each host."""

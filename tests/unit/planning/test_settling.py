@@ -404,6 +404,22 @@ def test_a_node_that_was_added_does_not_take_the_place_of_one_whose_data_is_out_
     assert list(later.state.nodes) == ["shop-db-2"] and not later.state.networks["shop/db"].returning
 
 
+@pytest.mark.parametrize("awaited", [False, True])
+def test_a_node_that_did_not_serve_at_the_backup_and_whose_data_is_out_of_sight_is_named(awaited: bool) -> None:
+    world = running(platform({"db": network(3, count=3, stateful={"volume": "/a"})}))
+    last = world.state.nodes["shop-db-3"]
+    world.wish(wishes.scale_network("shop", "db", 2))
+    old = world.state
+    if awaited:  # as during a drain of its host, or its update
+        wanted = replace(old.networks["shop/db"], count=3, returning={last.name: str(last.address)})
+        old = old.folded({"network/shop/db": wanted.document()})
+    world.wish(wishes.scale_network("shop", "db", 1))
+    state, found = settled(old, {name: one for name, one in members(world).items() if name != last.host})
+    db = state.networks["shop/db"]
+    assert (db.count, list(db.returning)) == ((2, [last.name]) if awaited else (1, []))
+    assert any(f"{'waits for' if awaited else '--name'} {last.name}" in note for note in found.notes)
+
+
 def test_a_node_that_was_out_of_sight_returns_though_another_has_its_address() -> None:
     world = running(platform({"db": network(3, stateful={"volume": "/a"})}))
     old, first = world.state, world.state.nodes["shop-db-1"]
