@@ -31,9 +31,10 @@ def cut_off(hosts: Mapping[str, object], sight: Sight) -> dict[str, str]:
 
 
 def _dark(sight: Sight, host: str) -> str:
-    if (why := sight.lost_with(host)) is not None:
+    used = [one for one in sight.ports_of(host) if one["switch"] in sight.switches]
+    if not used and (why := sight.lost_with(host)) is not None:
         return why
-    ports = " and ".join(f"{one['switch']}:{one['port']}" for one in sight.ports_of(host))
+    ports = " and ".join(f"{one['switch']}:{one['port']}" for one in used)
     return f"the switches see no carrier on {ports}"
 
 

@@ -257,7 +257,7 @@ def volume_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
         elif hosts and node.name not in before.homes().get(node.key, {}):
             yield f"{node.name} starts with what it left on {node.host} at some time, which may not be its last data"
         elif others := [host for host in hosts if host != node.host]:
-            yield f"{node.name} starts with its data on {node.host}, not with the old copy on {listed(others)}"
+            yield f"{node.name} starts with its data on {node.host}, not with the other copy on {listed(others)}"
     for key, left in _left_behind(starting.values(), after, known).items():
         yield f"nodes of {key} start without volumes that they had before: {listed(left)}"
     for key in sorted({node.key for node in starting.values() if not before.nodes_of(node.key)}):

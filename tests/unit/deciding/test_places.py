@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from odyssey.deciding.hosts import cut_off
+from odyssey.deciding.hosts import cut_off, lost_hosts
 from odyssey.deciding.places import Switching, given_up, switching
 from odyssey.model.alarm import Alarm
 from odyssey.model.alarms import alarms_of
@@ -80,6 +80,19 @@ def refused(state: Snapshot, goal: Goal) -> str:
 
 
 RACK, SITE = members("south/r1")[0], members("south")[0]
+
+
+def test_a_host_that_had_another_switch_is_not_said_to_be_lost_with_a_rack() -> None:
+    state = cluster().world.state
+    assert state.inventory is not None
+    gone, left = sites()["hosts"]["h1"]["attachments"]
+    fabric = samples.report({"inventory": state.inventory.for_controller(state.maintenance)})
+    del fabric["switches"][gone["switch"]]
+    for port in fabric["switches"][left["switch"]]["ports"]:
+        port["up"] = False
+    documents = {**state.documents(), f"maintenance/{gone['switch']}": {"lost": "rack r2 is lost"}}
+    sight = Sight(0, documents, frozenset({"controller"}), fabric=fabric, controllers=[{"leads": True}])
+    assert lost_hosts(sight, {"h1"})["h1"].endswith(f"see no carrier on {left['switch']}:{left['port']}")
 
 
 def test_racks_without_power_go_together_whatever_their_switches_told_last() -> None:

@@ -223,7 +223,7 @@ def test_a_plan_tells_of_an_older_volume_on_another_host() -> None:
     wrote = {DATA: Volume("shop-db-1", "shop/db", "/data")}
     made = plan(seen(world.state, {"h1": wrote, "h3": wrote}), ScaleGoal("shop", "db", 1))
     assert told(made) == {"shop-db-1": "~ found on h1"}
-    assert made.notes == ("shop-db-1 starts with its data on h1, not with the old copy on h3",)
+    assert made.notes == ("shop-db-1 starts with its data on h1, not with the other copy on h3",)
 
 
 def remove(*names: str, of: str | None = None) -> Wish:
