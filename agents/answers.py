@@ -11,6 +11,7 @@ from dataclasses import asdict
 from typing import Any
 
 import schemas
+from agents.briefs import Briefs
 from agents.dials import Dials
 from agents.docker.copies import Copies
 from agents.docker.images import Images
@@ -40,6 +41,7 @@ class Answers:
         images: Images | None, copies: Copies | None, sampler: Sampler, dials: Dials,
     ) -> None:  # fmt: skip
         """`used` tells when volumes were used last; at most `parallel` commands run in containers at once."""
+        self.briefs = Briefs(driver)
         self._images = images
         self._copies = copies
         self._sampler = sampler
@@ -65,8 +67,8 @@ class Answers:
             match method:
                 case "holdings" | "checkup" | "reach":
                     return await {"holdings": self._holdings, "checkup": self._checkup, "reach": _reach}[method](params)
-                case "connections":
-                    return await self._connections(params["nodes"])
+                case "connections" | "metrics":
+                    return await {"connections": self._connections, "metrics": self._metrics}[method](params["nodes"])
                 case "images":  # what an odysseyd of the version before asks
                     return await self._driver.images(params["references"])
                 case "logs":  # the same
@@ -75,8 +77,8 @@ class Answers:
                     return {method: await {"nodes": self.nodes, "nics": self._driver.nics}[method]()}
                 case "health":
                     return {"nodes": {name: self._health(name) for name in self._table.names()}}
-                case "metrics":
-                    return await self._metrics(params["nodes"])
+                case "brief":
+                    return self.briefs.take(params["nodes"])
                 case "load" | "usage":
                     return await self._sampler.call(method, params, progress)
                 case "check":
@@ -131,7 +133,7 @@ class Answers:
             "failures": seen.failures,
             "deaths": self._table.deaths(name, now),
             "reason": "; ".join(seen.faults) or (last.reason if last is not None else ""),
-            "told": node.spec.told if node is not None else "",
+            "told": self.briefs.told(node.spec, node.tx) if node is not None else "",
             "draining": node is not None and node.spec.neighbours.get("draining", False),
             "unaware": untellable or self._driver.is_unaware(name),
         }

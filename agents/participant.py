@@ -217,9 +217,9 @@ class AgentParticipant(Participant):
             facts = await self._driver.start(spec, tx)
             started = loop.time()
             if not spec.is_task:  # a task may take hours, and others want to start
-                answer = await self._healthy(spec)
+                answer = await self._healthy(spec, tx)
         if spec.is_task:
-            answer = await self._healthy(spec)
+            answer = await self._healthy(spec, tx)
         return {
             "container": facts.container,
             "sandbox": facts.sandbox,
@@ -227,12 +227,13 @@ class AgentParticipant(Participant):
             "seconds": {"start": round(started - begun, 4), "health": round(loop.time() - started, 4)},
         }
 
-    async def _healthy(self, spec: NodeSpec) -> str:
+    async def _healthy(self, spec: NodeSpec, tx: str) -> str:
         """Wait until the node has joined its peers and is healthy; returns what the check answered."""
         health = spec.health or Health("command")
         end = asyncio.get_running_loop().time() + health.deadline
 
         async def check() -> Probe:
+            await self._answers.briefs.write(spec, tx)
             # With its link down it joins once it is admitted: until then it reaches nobody.
             joins = spec.control is not None and spec.attachment.stands_up(None)
             if joins and not self._table.took(spec.node, spec):

@@ -43,6 +43,7 @@ from odyssey.api.view import Views
 from odyssey.api.volumes import Volumes
 from odyssey.audit.recorder import STRANGER
 from odyssey.config import Config
+from odyssey.orchestrator.briefs import Briefs
 from odyssey.orchestrator.calls import CallBook
 from odyssey.orchestrator.certificates import Certificates
 from odyssey.orchestrator.couriers import Couriers
@@ -167,7 +168,7 @@ class Leader:
         engine = self.engine = Engine(view, self.calls, questions, runner, limits, halt)
         self.decider = Decider(engine, view, questions, hub, leadership, images, couriers, limits.settle_interval)
         self.scaler = Scaler(engine, view, questions, hub, self.events)
-        self.works += [self.decider.run, self.scaler.run, leadership.run, naming.run]
+        self.works += [self.decider.run, self.scaler.run, leadership.run, naming.run, Briefs(view, questions).run]
         self.works += [lambda: couriers.run(halt), lambda: images.run(halt)]
         self.works.append(Homes(view, hub, engine, limits.settle_interval).run)
 

@@ -74,6 +74,6 @@ def test_every_method_of_odysseyd_has_a_schema_and_is_answered() -> None:
 
 
 def test_a_method_without_a_schema_does_not_exist() -> None:
-    with pytest.raises(RpcError, match="no method exec; known are check, checkup, connections") as caught:
+    with pytest.raises(RpcError, match="no method exec; known are brief, check, checkup, connections") as caught:
         check_call("agent-methods", "exec", {})
     assert caught.value.code == "unknown_method"
