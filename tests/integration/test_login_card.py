@@ -171,3 +171,21 @@ def test_a_list_that_is_cut_short_is_not_passed_over(issuer: CardIssuer) -> None
     issuer.crl.write_bytes(base + issuer.crl.read_bytes()[:-60])
     with pytest.raises(Away, match="cut short"):
         Cards("card", CardSettings(ca=issuer.ca, crl=issuer.crl)).choose("dana", [keys.pem(lost)])
+
+
+def test_a_ca_with_a_new_key_revokes_the_cards_of_its_old_one(issuer: CardIssuer, tmp_path: Path) -> None:
+    renewed, (lost, _) = CardIssuer(tmp_path / "renewed"), issuer.issue("CN=dana")
+    renewed.revoke(lost, delta=True)
+    issuer.crl.write_bytes(issuer.crl.read_bytes() + renewed.crl.read_bytes())
+    cards = Cards("card", CardSettings(ca=issuer.ca, crl=issuer.crl))
+    cards.choose("dana", [keys.pem(issuer.issue("CN=dana")[0])])
+    with pytest.raises(Denied, match="it is revoked"):
+        cards.choose("dana", [keys.pem(lost)])
+
+
+def test_a_list_in_der_beside_one_in_pem_is_not_passed_over(issuer: CardIssuer) -> None:
+    base, (lost, _) = issuer.crl.read_bytes(), issuer.issue("CN=dana")
+    issuer.revoke(lost)
+    issuer.crl.write_bytes(base + issuer.crl.read_bytes())
+    with pytest.raises(Away, match="both PEM and DER"):
+        Cards("card", CardSettings(ca=issuer.ca, crl=issuer.crl)).choose("dana", [keys.pem(lost)])

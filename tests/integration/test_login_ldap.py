@@ -139,7 +139,8 @@ async def test_leaving_a_group_counts_in_a_session_and_ends_what_it_allowed(site
     ("", "", "nobody with uid=alice"), ("userAccountControl", "514", "disabled"), ("nsAccountLock", "TRUE", "disabled"),
     ("pwdAccountLockedTime", "000001010000Z", "disabled"), ("employeeType", "former", "does not match"),
     ("accountExpires", "133000000000000000", "disabled"), ("krbPrincipalExpiration", "20200101000000Z", "disabled"),
-    ("userAccountControl", "-2147483134", "disabled"),
+    ("userAccountControl", "-2147483134", "disabled"), ("pwdEndTime", "20200101000000Z", "disabled"),
+    ("shadowExpire", "1", "disabled"),
 ])  # fmt: skip
 async def test_the_certificate_of_somebody_who_left_counts_no_more(
     slapd: Slapd, attribute: str, value: str, told: str
@@ -149,6 +150,7 @@ async def test_the_certificate_of_somebody_who_left_counts_no_more(
         slapd.modify(slapd.dn("bob"), "add", "pwdAccountLockedTime", "20260101000000Z")  # anybody can cause that
         slapd.modify(slapd.dn("bob"), "add", "accountExpires", str(2**63 - 1))
         slapd.modify(slapd.dn("bob"), "add", "krbPrincipalExpiration", "29990101000000Z")
+        slapd.modify(slapd.dn("bob"), "add", "shadowExpire", "99999" if attribute else "-1")
         slapd.modify(slapd.dn("alice"), "add", attribute, value) if attribute else slapd.dismiss("alice")
         await site.becomes(alice, ENDED)
         assert told in (await site.records(1, service="session.end"))[0]["text"]

@@ -90,8 +90,7 @@ class Cards:
         issuers = {_known_as(one): one.subject for one in self._authorities() if not _is_withdrawn(one, crls)}
 
         def gone(serial: str, _: str, issuer: str) -> bool:
-            own = (crl for crl in crls if crl.issuer == issuers[issuer])
-            return issuer not in issuers or any(_lists(crl, int(serial, 16)) for crl in own)
+            return issuer not in issuers or _is_listed(issuers[issuer], int(serial, 16), crls)
 
         return {card for card in cards if gone(*card.partition(" "))}
 
@@ -153,10 +152,10 @@ class Cards:
             return
         if _is_withdrawn(issuer, crls := self._crls()):
             raise Denied(f"its CA is revoked, {issuer.subject.rfc4514_string()}")
+        if _is_listed(issuer.subject, certificate.serial_number, crls):
+            raise Denied("it is revoked")
         key: Any = issuer.public_key()
         own = [crl for crl in crls if crl.issuer == issuer.subject and crl.is_signature_valid(key)]
-        if any(_lists(crl, certificate.serial_number) for crl in own):
-            raise Denied("it is revoked")
         if not any(_is_complete(crl, certificate) for crl in own):
             raise Away(f"{self._settings.crl} has no complete list that {issuer.subject.rfc4514_string()} has signed")
         for crl in own:
@@ -176,6 +175,8 @@ class Cards:
         if self._settings.crl is None:
             return []
         found = content(self._settings.crl)
+        if _PEM_CRL.search(found) and b"\x06" in found:  # the tag of an OID: every list in DER has it, and no text
+            raise Away(f"{self._settings.crl} holds both PEM and DER; convert each list by `openssl crl -inform DER`")
         try:
             return [x509.load_pem_x509_crl(one) for one in _PEM_CRL.findall(found)] or [x509.load_der_x509_crl(found)]
         except _UNREADABLE as error:
@@ -188,14 +189,15 @@ def _known_as(authority: x509.Certificate) -> str:
     return f"{authority.subject.rfc4514_string()} ({key})"
 
 
-def _lists(crl: x509.CertificateRevocationList, serial: int) -> bool:
-    return crl.get_revoked_certificate_by_serial_number(serial) is not None
+def _is_listed(issuer: x509.Name, serial: int, crls: Sequence[x509.CertificateRevocationList]) -> bool:
+    """Whichever key has signed the list: a CA may revoke with its new one what its old one issued (RFC 5280, 6.3.3)."""
+    return any(crl.get_revoked_certificate_by_serial_number(serial) is not None for crl in crls if crl.issuer == issuer)
 
 
 def _is_withdrawn(authority: x509.Certificate, crls: Sequence[x509.CertificateRevocationList]) -> bool:
     """Whether a list of the CA above it has a CA."""
-    above = (crl for crl in crls if crl.issuer == authority.issuer != authority.subject)
-    return authority.serial_number > 0 and any(_lists(crl, authority.serial_number) for crl in above)
+    above, serial = authority.issuer, authority.serial_number
+    return above != authority.subject and serial > 0 and _is_listed(above, serial, crls)
 
 
 def _is_complete(crl: x509.CertificateRevocationList, certificate: x509.Certificate) -> bool:

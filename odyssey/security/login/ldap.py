@@ -47,7 +47,10 @@ _DISABLED = {
     "pwdAccountLockedTime": lambda value: value.startswith(b"00000101"),
     # Active Directory: tenths of a microsecond since 1601, and 0 for never.
     "accountExpires": lambda value: value.isdigit() and 0 < int(value[:20]) < (time.time() + 11644473600) * 1e7,
-    "krbPrincipalExpiration": lambda value: value < time.strftime("%Y%m%d%H%M%S", time.gmtime()).encode(),  # FreeIPA
+    "krbPrincipalExpiration": lambda value: value < _now(),  # FreeIPA
+    "pwdEndTime": lambda value: value < _now(),  # OpenLDAP, which itself refuses only the password
+    # RFC 2307: days since 1970, and 0 or -1 for never. Servers leave it to their clients.
+    "shadowExpire": lambda value: value.isdigit() and 0 < int(value[:20]) * 86400 < time.time(),
 }
 _BUSY = (Code.BUSY, Code.UNAVAILABLE, Code.OTHER, Code.OPERATIONS_ERROR)
 
@@ -234,6 +237,11 @@ class Ldap(Directory):
             return ssl.create_default_context(cadata=content(ca).decode("ascii", errors="ignore") if ca else None)
         except (ssl.SSLError, ValueError) as error:
             raise Away(f"{ca} holds no certificate in PEM") from error
+
+
+def _now() -> bytes:
+    """To compare with a Generalized Time in UTC (RFC 4517, 3.3.13)."""
+    return time.strftime("%Y%m%d%H%M%S", time.gmtime()).encode()
 
 
 def _values(entry: SearchResultEntry, name: str) -> list[bytes]:
