@@ -26,7 +26,8 @@ SAVE_SECONDS = 10.0
 _STOLEN = "if its key was stolen, replace the CA: odysseyctl ca rotate --next DIR --now"
 _REMAINS = {
     "agent": "its nodes keep serving, and it keeps the secrets that it has; if it was broken into, change those",
-    "controller": f"switches know of no revocation; {_STOLEN}",
+    "controller": f"switches know of no revocation; {_STOLEN}; and make another pki/openflow, for switches obey that"
+    ' under any CA (docs/security.md, "Who can pose as a controller")',
     "switch": "it goes on forwarding, and while it is in use nothing can be changed until it is back",
     "netconf": "it keeps the logins of the switches; if they were stolen, change them",
     "names": "DNS answers as it was left; if its machine was broken into, the zones need new keys (docs/names.md)",

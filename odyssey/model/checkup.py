@@ -87,6 +87,8 @@ def _of_cluster(sight: Sight, alarms: Sequence[Alarm], examined: Examined) -> It
             yield Finding("fault", "controller", "no controller is connected", remedy)
     for text in examined.outdated:
         yield Finding("warning", "inventory", f"the inventory would be refused now: {text}", f"mend it; {_APPLY}")
+    if isinstance(told := examined.connections, Silence) and told.code == "bad_answer":
+        yield Finding("fault", "controller", told.reason, "if it is of this release, revoke it (docs/security.md)")
     for one in part(examined.connections, "refused").values():
         text = f"the controller turns {one['address']} away: {one['reason']}"
         yield Finding("warning", "refused", text, "if that is a switch, mend this (docs/hardware.md)")
