@@ -225,6 +225,8 @@ class Oracle:
         if isinstance(station, Border):
             ours = _is_of(packet, station) and packet["eth_dst"] == self.inventory.mac
             lies_there = self._place_of(family, source) == station.name
+            if can.pins == "node" and (_is(source, station.gateway_of(family)) or _is_martian(source, family)):
+                return None
             return _Sender(station.name, Phase.ADMITTED) if ours and lies_there else None
         for binding in self._nodes_of.get(station.name, ()):
             if packet["vlan_vid"] == self._tag_of(binding, at):
@@ -431,6 +433,13 @@ def _tag(vlan: int | None) -> int:
 def _is_of(packet: Packet, border: Border) -> bool:
     """Tell whether a frame is in the VLAN of a border; VLAN 0 is none, with a priority."""
     return packet["vlan_vid"] in ((0, VLAN_PRESENT) if border.vlan is None else (_tag(border.vlan),))
+
+
+def _is_martian(source: int, family: Family) -> bool:
+    """Tell whether no router may pass this sender on; no case has link-local ones."""
+    if family is IPV4:
+        return source >> 24 in (0, 127, *range(224, 240)) or source == 2**32 - 1
+    return source >> 32 in (0, 0xFFFF) or source >> 120 == 0xFF
 
 
 def place_of(intent: Intent, family: Family, address: int) -> str | None:

@@ -46,7 +46,7 @@ class Outcome:
 #: the name of a network, or of somebody behind another border.  Denied: by no policy, or opened from a service port.
 COUNTERS: Mapping[str, Mapping[str, frozenset[tuple[int, int]]]] = {
     "openvswitch": {
-        "spoof": frozenset((0, priority) for priority in (1, *range(100, 100 + 129), 300)),
+        "spoof": frozenset((0, priority) for priority in (1, *range(100, 100 + 129), 299, 300)),
         "fragment": frozenset({(10, 400)}),
         "denied": frozenset((10, priority) for priority in (10, 210, 211, 230)),
     }

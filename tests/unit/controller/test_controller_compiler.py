@@ -140,10 +140,10 @@ def test_the_counts_of_the_document_hold_for_the_inventory() -> None:
     assert (count(single), count(single, "sw2")) == (12 + 4 + 3 + 1, 12 + 4 + 1)
     border = {"inventory": samples.inventory(hosts=1)}
     added = [count(border, one) - count(bare, one) for one in ("sw1", "sw2")]
-    assert added == [2 + 2 + 1 + 1 + 8, 2 + 2 + 1 + 1]
+    assert added == [2 + 2 + 1 + 1 + 9, 2 + 2 + 1 + 1]
     both = copy.deepcopy(border)
     both["inventory"]["fabric"]["borders"]["edge"] |= {"prefix6": "2001:db8::/64", "gateway6": "2001:db8::1"}
-    assert (count(both) - count(border), count(both, "sw2") - count(border, "sw2")) == (2 + 6, 2)
+    assert (count(both) - count(border), count(both, "sw2") - count(border, "sw2")) == (2 + 7, 2)
 
 
 def routed(*routes: str) -> dict[str, Any]:
@@ -177,7 +177,7 @@ def test_the_counts_of_the_document_hold_for_what_lies_outside() -> None:
     far: dict[str, Any] = {"inventory": routed("192.0.2.0/25", "198.51.100.0/24"), **NETWORKS}
     around: dict[str, Any] = {"inventory": routed("0.0.0.0/0"), **NETWORKS}
     assert [count(far, one) - count(bare, one) for one in ("sw1", "sw2")] == [2 * (1 + 2), 2 * 1]
-    assert [count(around, one) - count(bare, one) for one in ("sw1", "sw2")] == [2 * 2, 2 * 1]
+    assert [count(around, one) - count(bare, one) for one in ("sw1", "sw2")] == [2 * 2 + 5, 2 * 1]
     reach = {"network": "shop/a", "border": "edge", "ports": [{"protocol": "tcp", "port": 443}]}
     assert count(around | {"reach/shop/a/edge": reach}) - count(around) == 3 + 2 * 3
     confined = {"reach/shop/a/edge": grow(reach, addresses=["192.0.2.7/32", "198.51.100.0/24"])}
@@ -254,8 +254,8 @@ def test_what_does_not_fit_is_refused_with_numbers() -> None:
     refusals = capacity_refusals(samples.compiled(small), [])
     assert [refusal.subject for refusal in refusals] == ["switch sw1"], "sw2 has no border port and needs less"
     assert refusals[0].reason == (
-        "95 entries are needed, at most 90 fit (maxEntries); used by: base 24, hosts 12, "
-        "borders 12, policies towards shop/db 11, policies towards shop/lb 9, policies towards shop/app 9, "
+        "96 entries are needed, at most 90 fit (maxEntries); used by: base 24, borders 13, "
+        "hosts 12, policies towards shop/db 11, policies towards shop/lb 9, policies towards shop/app 9, "
         "nodes of shop/lb 6, nodes of shop/app 6, nodes of shop/db 3, networks 3"
     )
 
@@ -284,7 +284,7 @@ def test_a_preview_shows_what_changes_but_not_generations() -> None:
     old = samples.compiled(samples.shop(), seq=1)
     assert preview(old, samples.compiled(samples.shop(), seq=2))["sw1"]["entries"] == []
     report = preview(old, samples.compiled(samples.shop(app_2="draining"), seq=2))["sw1"]
-    assert (report["before"], report["after"], report["add"], report["remove"]) == (95, 96, 1, 0)
+    assert (report["before"], report["after"], report["add"], report["remove"]) == (96, 97, 1, 0)
     assert report["entries"] == [
         {
             "op": "+", "table": 30, "priority": 300, "match": "tcp,nw_dst=172.16.20.3,tcp_flags=+syn-ack",

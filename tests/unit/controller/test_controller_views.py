@@ -143,6 +143,7 @@ async def test_the_fabric_names_switches_links_hosts_and_nodes(world: World, mon
     world.fakes["sw1"].port(101, False)
     report = await world.queries.call("fabric", {})
     assert schemas.validate("fabric-answers", {"fabric": report}) == ()
+    assert schemas.validate("fabric-answers", {"connections": world.switches.connections()}) == ()
     sw1, sw2 = report["switches"]["sw1"], report["switches"]["sw2"]
     assert (sw1["connected"], sw2["connected"], sw1["down"], sw2["down"]) == (True, False, 1, None)
     by_number = {port["port"]: port for port in sw1["ports"]}
@@ -233,7 +234,7 @@ async def test_a_path_from_nobody_is_refused(world: World) -> None:
 
 def test_capacity_counts_users_reservations_and_how_many_nodes_fit() -> None:
     documents = samples.shop()
-    documents["inventory"] = samples.inventory(max_entries=100)
+    documents["inventory"] = samples.inventory(max_entries=101)
     ledger = Ledger(samples.stamped(documents), {}, 1)
     before = capacity_report(ledger)["switches"]["sw1"]
     assert before["entries"] == sum(before["byUser"].values()) == sum(before["byKind"].values())
