@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import subprocess
 from collections.abc import Mapping, Sequence, Set
+from dataclasses import replace
 from pathlib import Path
 
 from agents import attachment as plan
@@ -60,10 +61,22 @@ class Network:
         return bool(vlan.make_commands(attachment, nics, self._alias))
 
     async def make_vlans(self, attachment: Attachment, nics: Mapping[str, HostNic]) -> Mapping[str, HostNic]:
-        """Bring the VLAN interfaces below a node into order; returns the interfaces of then. Raises NetworkError."""
-        if not (lines := vlan.make_commands(attachment, nics, self._alias, ipv6=self.ipv6)):
+        """Bring the VLAN interfaces below a node into order; returns the interfaces of then.
+
+        Raises NetworkError, but only when each NIC has had its turn.
+        """
+        if not self.lacks_vlans(attachment, nics):
             return nics
-        await _ip(["-batch", "-"], _text(lines), None)
+        failed = []
+        for nic in sorted(attachment.tagged):
+            alone = replace(attachment, tagged=frozenset({nic}))
+            try:
+                if lines := vlan.make_commands(alone, nics, self._alias, ipv6=self.ipv6):
+                    await _ip(["-batch", "-"], _text(lines), None)
+            except NetworkError as error:
+                failed.append(str(error))
+        if failed:
+            raise NetworkError("; ".join(failed))
         return await self.host_nics()
 
     async def has_vlans(self) -> bool:

@@ -183,17 +183,21 @@ class Plugs:
 
     async def drop_vlans(self) -> None:
         """Remove the VLAN interfaces that no node needs. Raises NetworkError and what `vlans_in_use` raises."""
-        async with self._vlans:
-            if not await self._network.has_vlans() or (needed := await self._vlans_in_use()) is None:
-                return
+        if not await self._network.has_vlans() or (in_use := await self._vlans_in_use()) is None:
+            return
+        async with self._vlans:  # only now, for Docker may hang; whoever was attached meanwhile has a plug
+            needed = set(in_use).union(*(plug.attachment.vlan_interfaces for plug in self._plugs.values()))
             for line in await self._network.drop_vlans(needed):
                 _log.info("no node needs it any more: ip %s", line)
 
     async def _mend(self, plug: _Plug, namespace: Namespace, nics: Mapping[str, HostNic]) -> tuple[str, ...]:
-        # A changeover must not queue for the lock: `drop_vlans` holds it while Docker hangs.
-        if self._network.lacks_vlans(plug.attachment, nics):
-            async with self._vlans:
-                nics = await self._make_vlans(plug.attachment)
+        if self._network.lacks_vlans(plug.attachment, nics):  # else a changeover does not queue for the lock
+            try:
+                async with self._vlans:
+                    nics = await self._make_vlans(plug.attachment)
+            except NetworkError:  # the node needs its other NIC all the more
+                await self._network.mend(plug.attachment, self._standing(plug), namespace, await self.host_nics())
+                raise
         return await self._network.mend(plug.attachment, self._standing(plug), namespace, nics)
 
     async def _make_vlans(self, attachment: Attachment) -> Mapping[str, HostNic]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Set
 
+from agents.attachment import IPV6_LEAST_MTU
 from agents.facts import HostNic
 from agents.spec import Attachment
 
@@ -35,12 +36,15 @@ def reasons(attachment: Attachment, nics: Mapping[str, HostNic], alias: str) -> 
         return (*found, "taggedNics needs vlan, the VLAN that the node's frames carry")
     for nic, name in _wanted(attachment).items():
         standing = nics.get(name)
+        same = [key for key, one in nics.items() if (one.kind, one.parent, one.vlan) == (KIND, nic, attachment.vlan)]
         if len(name) > NAME_LIMIT:
             found.append(
                 f"the VLAN interface {name} would have a name of more than {NAME_LIMIT} characters; give NIC {nic} a"
                 " shorter name"
             )
-        elif standing is not None and (standing.kind, standing.parent, standing.vlan) != (KIND, nic, attachment.vlan):
+        elif standing is None and set(same) - attachment.vlan_interfaces:  # the kernel makes no second one
+            found.append(f"interface {same[0]} has VLAN {attachment.vlan} of {nic}; remove it, or rename it to {name}")
+        elif standing is not None and name not in same:
             found.append(f"interface {name} of this host is not VLAN {attachment.vlan} of {nic}; remove or rename it")
         elif standing is not None and standing.alias != alias and not standing.up and nic in nics and nics[nic].up:
             found.append(
@@ -78,9 +82,13 @@ def make_commands(attachment: Attachment, nics: Mapping[str, HostNic], alias: st
             lines.append(f"link set dev {name} alias {alias}")
         elif standing.alias != alias or (standing.up and standing.mtu >= mtu):
             continue
+        elif standing.mtu < IPV6_LEAST_MTU:
+            # It takes no setting of IPv6 until it is wide again. Were it up then, it would get an address.
+            lines += [f"link set dev {name} down", f"link set dev {name} mtu {mtu}"]
         # No address of its own: the host itself has no part in the VLAN.
-        quiet = "addrgenmode none arp off" if ipv6 else "arp off"
-        lines.append(f"link set dev {name} {quiet} mtu {mtu} up")
+        quiet = "addrgenmode none arp off" if ipv6 and mtu >= IPV6_LEAST_MTU else "arp off"
+        lines.append(f"link set dev {name} {quiet} mtu {mtu}")
+        lines.append(f"link set dev {name} up")  # apart: of one request the kernel would do this first
     return lines
 
 

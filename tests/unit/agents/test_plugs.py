@@ -5,6 +5,7 @@ import asyncio
 import os
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -190,6 +191,35 @@ async def test_tagged_nodes_change_their_nic_while_docker_hangs(network: FakeNet
     assert network.stood[-1] == Standing(True, frozenset({"eth0"}))
     answers.set()
     await dropping
+
+
+async def test_a_node_is_attached_while_docker_hangs_and_keeps_its_vlan(network: FakeNetwork, here: Namespace) -> None:
+    asked, answers = asyncio.Event(), asyncio.Event()
+
+    async def in_use() -> Set[str]:
+        asked.set()
+        await answers.wait()
+        return frozenset()
+
+    network.vlans = {"eth0.120", "eth0.130"}
+    made = Plugs(network, in_use)
+    dropping = asyncio.create_task(made.drop_vlans())
+    await asked.wait()
+    await asyncio.wait_for(made.attach("a-b-1", TAGGED, True, HOLDER, here, {}), 5)
+    answers.set()
+    await dropping
+    assert network.vlans == {"eth0.120"}
+
+
+async def test_a_node_changes_over_although_a_vlan_interface_cannot_be_made(
+    network: FakeNetwork, here: Namespace, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made = plugs(network)
+    await made.attach("a-b-1", TAGGED, True, HOLDER, here, {})
+    network.vlans.clear()
+    monkeypatch.setattr(network, "make_vlans", AsyncMock(side_effect=NetworkError("No space left")))
+    assert await made.prefer(["eth0"]) == {"a-b-1": "No space left"}
+    assert network.stood[-1] == Standing(True, frozenset({"eth0"}))
 
 
 async def test_vlan_interfaces_that_nobody_needs_go(network: FakeNetwork) -> None:
