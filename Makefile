@@ -2,7 +2,7 @@
 # Everything a newcomer may type. The targets install what they need (Debian 12, as root); a second run is instant.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-tests packages-tests setup-deb lint format test test-unit test-properties test-integration test-e2e simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state bench-sites bench-install bench-web pictures vendor lab-up lab-down bare-up bare-down deb host-image release lock clean
+.PHONY: help setup setup-tests packages-tests setup-deb lint format test test-unit test-properties test-integration test-e2e test-kernel simulate chaos-rdmp soak-controller fuzz demo demo-postgresql accept accept-list bench bench-rdmp bench-fabric bench-update bench-scaling bench-state bench-sites bench-install bench-web pictures vendor lab-up lab-down bare-up bare-down deb host-image release lock clean
 PY := .venv/bin/python
 PYTEST := $(PY) -m pytest --dist loadgroup --no-loadscope-reorder --numprocesses
 # Tests start thousands of short processes, which would compile everything each time.
@@ -19,7 +19,7 @@ setup: ## install the lab's Debian packages (when missing) and the locked Python
 setup-tests: packages-tests setup ## install what only tests need, too (.ci/packages)
 
 packages-tests:
-	@.ci/install lab tests deb bare host-image hypervisor
+	@.ci/install lab tests deb bare host-image hypervisor kernel
 
 lint: setup ## style, types and the import rule
 	$(PY) -m ruff check .
@@ -44,6 +44,12 @@ test-integration: setup-tests ## tests of one part on real engines and switches
 
 test-e2e: setup-tests ## tests of the whole
 	$(PY) -m pytest tests/e2e
+
+test-kernel: TESTS = tests/integration/test_agent_vlans.py
+test-kernel: setup ## the tests of VLAN interfaces, or TESTS=FILE, on Debian's own kernel under emulation
+	@.ci/install kernel
+	@$(PY) -m pytest --collect-only -qq $(TESTS) # compiles them, which takes minutes in the guest
+	$(PY) -m lab.kernel $(PY) -m pytest --tb=short $(TESTS) $(PYTEST_FLAGS)
 
 chaos-rdmp: setup ## RDMP in real processes under kills, stops, full disks and cut links; MINUTES=5, SEED=N
 	@$(PY) -m tests.chaos --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) --json

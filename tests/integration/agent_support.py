@@ -88,7 +88,7 @@ class DockerHost:
             run("ip", "-n", netns, "link", "set", "lo", "up")
         self.cable()
         self.start_engine()
-        self.client.import_image_from_data(_web_archive(), *WEB.split(":"), changes=['CMD ["httpd","-f","-p","8080"]'])
+        self.client.import_image_from_data(web_archive(), *WEB.split(":"), changes=['CMD ["httpd","-f","-p","8080"]'])
 
     def cable(self) -> None:
         """Connect both NICs; checksums are filled in by the sender, as on a real cable.
@@ -245,7 +245,7 @@ def _cgroups() -> list[Path]:
     return list(Path(f"/sys/fs/cgroup/pids/{CGROUP}").rglob("cgroup.procs"))
 
 
-def _web_archive() -> bytes:
+def web_archive() -> bytes:
     """An image of busybox with its commands and a page, as a tar archive."""
     program = Path("/bin/busybox").read_bytes()
     buffer = io.BytesIO()

@@ -1,14 +1,18 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""The VLAN interfaces that an agent makes on NICs whose switch ports are tagged."""
+"""The VLAN interfaces that an agent makes on NICs whose switch ports are tagged. Without 8021q: make test-kernel."""
 
 from __future__ import annotations
 
+import asyncio
+import json
 import socket
 import subprocess
+from typing import Any
 
 import pytest
 
 from agents import vlan
+from agents.attachment import IPV6_LEAST_MTU
 from agents.spec import NodeSpec
 from rdmp.participant import Refused
 from tests.integration.agent_support import (
@@ -23,6 +27,7 @@ from tests.integration.agent_support import (
     run,
 )
 from tests.integration.agent_wire import ETHERTYPE_ALL, packed, udp
+from tests.waiting import PATIENCE, until
 
 pytest_plugins = ["tests.integration.agent_fixtures"]
 
@@ -30,6 +35,15 @@ REMOTE, PORT = "172.16.30.2", 5353
 NODE = "shop-app-3"
 NODE_MAC = packed("02:00:ac:10:14:03")
 ALIAS = "odyssey:test:h1"
+
+
+def tagged_spec(number: int) -> dict[str, Any]:
+    return node_spec(number, vlan=120, taggedNics=["eth0", "eth1"], address6=f"fd00:20::{number}", health=None)
+
+
+def ways(host: DockerHost) -> set[str]:
+    """The NICs by which the node sends IPv4 and IPv6."""
+    return {json.loads(host.in_node(NODE, "ip", "-j", "route", "get", to))[0]["dev"] for to in (REMOTE, "2001:db8::2")}
 
 
 def kernel_makes_vlans() -> bool:
@@ -91,3 +105,76 @@ async def test_vlan_interfaces_go_with_their_last_node_and_others_stay(host: Doc
         assert "eth0.120" not in left and "eth1.120" in left
     finally:
         run("ip", "-n", HOST, "link", "del", "eth1.120")
+
+
+@needs_8021q
+async def test_the_first_nodes_of_a_vlan_start_together(host: DockerHost, agent: Agent) -> None:
+    await agent.driver.tidy()
+    assert "eth0.120" not in run("ip", "-n", HOST, "-br", "link")
+    effects = await agent.add("t1", tagged_spec(3), tagged_spec(4))
+    assert effects[-1].degraded is None
+    assert host.link_names(NODE) == host.link_names("shop-app-4") == ["fab0", "fab1", "lo"]
+
+
+@needs_8021q
+async def test_a_tagged_node_follows_the_carrier(host: DockerHost, watching: Agent) -> None:
+    await watching.add("t1", tagged_spec(3))
+    host.set_wire(0, "down")
+    try:
+        await until(lambda: ways(host) == {"fab1"})
+    finally:
+        host.set_wire(0, "up")
+    await until(lambda: ways(host) == {"fab0"})
+
+
+@needs_8021q
+async def test_a_tagged_node_changes_over_while_docker_hangs(
+    host: DockerHost, agent: Agent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await agent.add("t1", tagged_spec(3))
+    asked = asyncio.Event()
+
+    async def hang() -> None:
+        asked.set()
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(agent.driver, "nodes", hang)
+    tidying = asyncio.create_task(agent.driver.tidy())
+    try:
+        async with asyncio.timeout(PATIENCE):
+            await asked.wait()
+            assert await agent.driver.prefer(["eth0"]) == {} and ways(host) == {"fab1"}
+            run("ip", "-n", HOST, "link", "del", "eth0.120")
+            assert await agent.driver.prefer(["eth1"]) == {} and ways(host) == {"fab0"}
+    finally:
+        tidying.cancel()
+
+
+@needs_8021q
+@pytest.mark.parametrize("mtu", [1400, 1200], ids=["narrow", "too narrow for IPv6"])
+async def test_a_tagged_node_leaves_a_narrowed_nic_and_comes_back(host: DockerHost, agent: Agent, mtu: int) -> None:
+    await agent.add("t1", tagged_spec(3))
+    run("ip", "-n", HOST, "link", "set", "eth0", "mtu", str(mtu))
+    try:
+        assert await agent.driver.prefer(["eth0"]) == {}
+        assert mtu < IPV6_LEAST_MTU or ways(host) == {"fab1"}
+    finally:
+        run("ip", "-n", HOST, "link", "set", "eth0", "mtu", "1500")
+    assert await agent.driver.prefer([]) == {}
+    assert ways(host) == {"fab0"} and "mtu 1500" in host.in_node(NODE, "ip", "link", "show", "fab0")
+    assert "inet" not in run("ip", "-n", HOST, "address", "show", "eth0.120")
+
+
+@needs_8021q
+async def test_a_vlan_interface_of_another_name_is_told_and_spoils_only_its_nic(host: DockerHost, agent: Agent) -> None:
+    await agent.add("t1", tagged_spec(3))
+    for name in ("eth0.120", "eth1.120"):
+        run("ip", "-n", HOST, "link", "del", name)
+    run("ip", "-n", HOST, "link", "add", "link", "eth0", "name", "vlan120", "type", "vlan", "id", "120")
+    try:
+        assert "eth0.120" in (await agent.driver.prefer([]))[NODE]
+        assert ways(host) == {"fab1"}
+        with pytest.raises(Refused, match=r"vlan120 .* rename it to eth0\.120"):
+            await agent.add("t2", tagged_spec(4))
+    finally:
+        run("ip", "-n", HOST, "link", "del", "vlan120")

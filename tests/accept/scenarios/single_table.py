@@ -14,7 +14,7 @@ from typing import Any
 from lab import Lab, netns
 from lab.demo import policy, web
 from lab.demo.load import Load
-from lab.demo.world import until
+from lab.demo.world import World, until
 from lab.shell import run
 from lab.topology import MAIL_SERVER
 from tests.accept import tagging
@@ -49,7 +49,7 @@ class SingleTable(Scenario):
                     await load.reaches("start", 10)
                     begun = time.monotonic()
                     await step()
-                    await _well(shop)
+                    await well(shop.world)
                     counts = await load.finish()
                 measured[name] = {"sent": counts.sent, "lost": counts.failed, "s": round(time.monotonic() - begun)}
                 shop.check(counts.failed <= seconds * RATE, f"{name} lost {counts.failed}: {counts.failures[:3]}")
@@ -100,16 +100,17 @@ async def _suffer(shop: Shop, fault: Fault, meanwhile: Callable[[], Awaitable[ob
     await asyncio.to_thread(tagging.tag, shop.lab)
 
 
-async def _well(shop: Shop) -> None:
+async def well(world: World) -> None:
+    """Wait until no alarm and no transaction is left. Raises WorldError."""
     alarms: list[str] = []
 
     async def look() -> bool:
         await asyncio.sleep(1)
-        alarms[:] = [one["text"] for one in (await shop.world.ask("status", {"alarms": True}))["alarms"]]
+        alarms[:] = [one["text"] for one in (await world.ask("status", {"alarms": True}))["alarms"]]
         return not alarms
 
     await until(look, WELL, lambda: f"alarms stay: {alarms}")
-    await shop.world.settled()
+    await world.settled()
 
 
 async def _check_paths(shop: Shop) -> None:
