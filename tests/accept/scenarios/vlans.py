@@ -19,7 +19,7 @@ from lab import Lab
 from lab.demo.load import Load
 from lab.demo.world import World
 from tests.accept import tagging
-from tests.accept.faults import CHANGEOVER, MOVE, REROUTE, CableDeaf
+from tests.accept.faults import CHANGEOVER, MOVE, REROUTE, CableDeaf, CablePulled, Fault, SwitchOff
 from tests.accept.scenario import Note, Options, Report, Scenario
 from tests.accept.scenarios.single_table import SingleTable, well
 from tests.accept.tagging.guest import Guest
@@ -62,7 +62,7 @@ class Vlans(Scenario):
             world, guest = World(lab, document()), Guest(lab, HOST, Path(folder))
             client = await _start(world, guest, Path(folder))
             ask = partial(Load, urls=[URL], rate=RATE)
-            for name, (step, seconds) in _steps(world, guest).items():
+            for name, (step, seconds) in _steps(world).items():
                 async with ask(lab.netns("edge")) as edge, ask(client) as far:
                     await edge.reaches("start", 2)
                     begun = time.monotonic()
@@ -103,21 +103,21 @@ def _load_image(lab: Lab, folder: Path) -> Path:
     return images
 
 
-def _steps(world: World, guest: Guest) -> dict[str, tuple[Callable[[], Awaitable[object]], float]]:
+def _steps(world: World) -> dict[str, tuple[Callable[[], Awaitable[object]], float]]:
     """What is done in turn, each with the seconds for which it may lose requests."""
     deaf = CableDeaf(world.lab, HOST, 0, from_host=False)
-    pull, plug = (partial(guest.set_cable, 0, plugged=plugged) for plugged in (False, True))
     return {
         "scale up": (partial(world.ctl, "network", "scale", "vlans/web", "3"), MOVE),
         "scale down": (partial(world.ctl, "network", "scale", "vlans/web", "1"), MOVE),
-        "cable": (partial(_suffer, pull, plug), REROUTE),
-        "fibre": (partial(_suffer, deaf.strike, deaf.heal), deaf.hidden),
+        "cable": (partial(_suffer, CablePulled(world.lab, HOST, 0)), REROUTE),
+        "switch": (partial(_suffer, SwitchOff(world.lab, "sw2")), REROUTE),
+        "fibre": (partial(_suffer, deaf), deaf.hidden),
         "another VLAN": (partial(world.ctl, "run", "vlans/near", "--", "wget", "-qO-", URL), 0),
     }
 
 
-async def _suffer(strike: Callable[[], None], heal: Callable[[], None]) -> None:
-    await asyncio.to_thread(strike)
+async def _suffer(fault: Fault) -> None:
+    await asyncio.to_thread(fault.strike)
     await asyncio.sleep(BROKEN)
-    await asyncio.to_thread(heal)
+    await asyncio.to_thread(fault.heal)
     await asyncio.sleep(CHANGEOVER)

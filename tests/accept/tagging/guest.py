@@ -7,15 +7,19 @@ Engine and agent move into a guest, whose NICs are spliced to the host's cables.
 from __future__ import annotations
 
 import socket
+import threading
+import time
+from contextlib import suppress
 from pathlib import Path
 
 from lab import Lab, bootstrap, kernel, netns, processes, topology
 from lab.daemons import script
 from lab.engines import WEIGHTS
 from lab.processes import Process
-from lab.shell import COMMAND_TIMEOUT, LabError, run, tail, wait_until
+from lab.shell import LabError, run, tail, wait_until
 
-BOOT_TIMEOUT = 600.0
+BOOT_TIMEOUT = 600.0  # s
+CARRIER_POLL = 0.2  # s
 _NICS = (topology.nic(0), topology.nic(1), topology.MANAGEMENT_NIC)
 _HOST = """
 address=$1 socket=$2 images=$3; shift 3
@@ -67,17 +71,21 @@ class Guest:
             return any(peer["name"] == host for peer in lab.daemons.call("status", {})["peers"])
 
         wait_until(connected, BOOT_TIMEOUT, f"{host} connects from its guest", self.log, poll=2)
+        threading.Thread(target=self._pass_carriers, args=(pid,), daemon=True).start()
 
-    def set_cable(self, number: int, *, plugged: bool) -> None:
-        """Both ends get or lose their carrier, which a splice does not pass on."""
-        netns.set_link(topology.attachment(self._lab.settings, self._host, number).b, up=plugged)
-        with socket.socket(socket.AF_UNIX) as monitor:
-            monitor.settimeout(COMMAND_TIMEOUT)
+    def _pass_carriers(self, pid: int) -> None:
+        """Give the guest's NICs the carriers of the cables, until it ends: a splice passes only frames."""
+        with suppress(OSError, LabError), socket.socket(socket.AF_UNIX) as monitor:  # both go with the lab
             monitor.connect(f"{self._folder}/monitor")
-            monitor.sendall(f"set_link {topology.nic(number)} {'on' if plugged else 'off'}\n".encode())
-            monitor.shutdown(socket.SHUT_WR)
-            while monitor.recv(4096):
-                pass
+            told = dict.fromkeys(_NICS, "on")
+            while processes.alive(pid):
+                links = netns.links(self._netns)
+                now = {nic: "on" if "LOWER_UP" in links[nic]["flags"] else "off" for nic in _NICS if nic in links}
+                for nic, state in now.items() - told.items():
+                    monitor.sendall(f"set_link {nic} {state}\n".encode())
+                    monitor.recv(1 << 16)  # its echo
+                told = now
+                time.sleep(CARRIER_POLL)
 
     def _splice(self, nic: str) -> list[str]:
         """Pass all frames between a NIC and a new tap, in place of tags.c; returns what gives it to QEMU."""
