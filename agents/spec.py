@@ -7,6 +7,7 @@ The documents are checked by the schemas `node-spec` and `agent-operation` first
 from __future__ import annotations
 
 import ipaddress
+import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -26,6 +27,7 @@ SUCCESS = frozenset(range(200, 300))  # status codes of HTTP (RFC 9110, 15.3)
 DEFAULT_ON_CHANGE_TIMEOUT = 5.0
 DEFAULT_CONTROL_PORT = 64000
 DEFAULT_CONTROL_TIMEOUT = 10.0  # seconds that a program may take to take over a change
+NAME_LIMIT = 15  # of an interface: IFNAMSIZ - 1, linux/if.h
 DEFAULT_MTU = 1500
 DEFAULT_GATEWAY6 = "fe80::1"
 
@@ -129,7 +131,7 @@ class Attachment:
     def parent(self, number: int) -> str:
         """Return the host's interface below the node's NIC of that number: a NIC, or its VLAN interface."""
         nic = self.nics[number]
-        return f"{nic}.{self.vlan}" if nic in self.tagged else nic
+        return vlan_interface(nic, self.vlan) if nic in self.tagged else nic
 
     @property
     def vlan_interfaces(self) -> frozenset[str]:
@@ -323,6 +325,12 @@ class Operation:
         """The names of the nodes that stand already and become admitted."""
         started = self.started
         return tuple(name for name, phase in self.admit.items() if phase == "admitted" and name not in started)
+
+
+def vlan_interface(nic: str, vlan: int | None) -> str:
+    """Return the name of a NIC's VLAN interface. Long ones may differ anywhere, so they are hashed and not cut."""
+    name = f"{nic}.{vlan}"
+    return name if len(name) <= NAME_LIMIT else f"v{zlib.crc32(nic.encode()):08x}.{vlan}"
 
 
 def _canonical(address: str) -> str:

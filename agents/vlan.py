@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
 """VLAN interfaces of the host (IEEE 802.1Q) below the NICs of nodes whose frames are tagged. Pure.
 
-One `<nic>.<vlan>` for each NIC and network. The agent makes it with the first node that needs it and removes it with
+One stands for each NIC and network. The agent makes it with the first node that needs it and removes it with
 the last. Its alias (ip-link(8)) tells that it is the agent's: an interface that somebody else made is used if it is the
 right one and up, and never changed or removed.
 """
@@ -12,9 +12,8 @@ from collections.abc import Mapping, Set
 
 from agents.attachment import IPV6_LEAST_MTU
 from agents.facts import HostNic
-from agents.spec import Attachment
+from agents.spec import Attachment, vlan_interface
 
-NAME_LIMIT = 15  # IFNAMSIZ - 1, linux/if.h
 KIND = "vlan"
 PROBE = (  # in a network namespace of its own: can this kernel make VLAN interfaces?
     "link add p0 type veth peer name p1\n"
@@ -37,12 +36,7 @@ def reasons(attachment: Attachment, nics: Mapping[str, HostNic], alias: str) -> 
     for nic, name in _wanted(attachment).items():
         standing = nics.get(name)
         same = [key for key, one in nics.items() if (one.kind, one.parent, one.vlan) == (KIND, nic, attachment.vlan)]
-        if len(name) > NAME_LIMIT:
-            found.append(
-                f"the VLAN interface {name} would have a name of more than {NAME_LIMIT} characters; give NIC {nic} a"
-                " shorter name"
-            )
-        elif standing is None and set(same) - attachment.vlan_interfaces:  # the kernel makes no second one
+        if standing is None and set(same) - attachment.vlan_interfaces:  # the kernel makes no second one
             found.append(f"interface {same[0]} has VLAN {attachment.vlan} of {nic}; remove it, or rename it to {name}")
         elif standing is not None and name not in same:
             found.append(f"interface {name} of this host is not VLAN {attachment.vlan} of {nic}; remove or rename it")
@@ -97,7 +91,8 @@ def drop_commands(nics: Mapping[str, HostNic], needed: Set[str], alias: str) -> 
     return [
         f"link del dev {name}"
         for name, nic in sorted(nics.items())
-        if nic.kind == KIND and nic.alias == alias and name == f"{nic.parent}.{nic.vlan}" and name not in needed
+        if nic.kind == KIND and nic.alias == alias and name == vlan_interface(nic.parent, nic.vlan)
+        if name not in needed
     ]
 
 

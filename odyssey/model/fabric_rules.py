@@ -14,12 +14,6 @@ from odyssey.model.service_rules import elsewhere, not_accepted, overlap
 from odyssey.model.snapshot import Snapshot
 from schemas import Fault
 
-_LONGEST_INTERFACE = 15
-"""Characters of the name of an interface (IFNAMSIZ of Linux, without the closing zero)."""
-
-_LONGEST_TAGGED = _LONGEST_INTERFACE - len(".4094")
-"""The agent's VLAN interfaces are called <nic>.<vlan>."""
-
 
 def owned_faults(inventory: Inventory, ports: Iterable[tuple[str, SwitchPort]]) -> Iterator[Fault]:
     """VLANs and ports outside of what Odyssey owns; `ports` are all that the inventory names, with their paths."""
@@ -162,7 +156,7 @@ def _border6_addresses(border: Border, path: str) -> Iterator[Fault]:
 
 
 def attachment_faults(inventory: Inventory) -> Iterator[Fault]:
-    """Attachments that a switch's profile cannot serve, or whose VLAN interfaces could not be named."""
+    """Attachments that a switch's profile cannot serve."""
     for name, host in sorted(inventory.hosts.items()):
         for number, attachment in enumerate(host.attachments):
             path = f"$.hosts.{name}.attachments[{number}]"
@@ -170,9 +164,6 @@ def attachment_faults(inventory: Inventory) -> Iterator[Fault]:
             if switch is not None and switch.facts.needs_tagged and not attachment.tagged:
                 why = f"true: switch {switch.name} has the profile {switch.profile}, which cannot push VLANs"
                 yield fault(f"{path}.tagged", attachment.tagged, why)
-            if attachment.tagged and len(attachment.nic) > _LONGEST_TAGGED:
-                why = f"at most {_LONGEST_TAGGED} characters: its VLAN interfaces are called {attachment.nic}.<vlan>"
-                yield fault(f"{path}.nic", attachment.nic, why)
 
 
 def carried_faults(fabric: Fabric, snapshot: Snapshot) -> Iterator[Fault]:

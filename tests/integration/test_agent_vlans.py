@@ -178,3 +178,17 @@ async def test_a_vlan_interface_of_another_name_is_told_and_spoils_only_its_nic(
             await agent.add("t2", tagged_spec(4))
     finally:
         run("ip", "-n", HOST, "link", "del", "vlan120")
+
+
+@needs_8021q
+async def test_a_nic_with_a_long_name_carries_tagged_nodes(host: DockerHost, agent: Agent) -> None:
+    nic = "enp59s0f0np0"
+    run("ip", "-n", HOST, "link", "add", nic, "up", "type", "veth", "peer", "name", "far")
+    try:
+        run("ip", "-n", HOST, "link", "set", "far", "up")
+        await agent.add("t1", node_spec(3, nics=[nic], vlan=120, taggedNics=[nic], health=None))
+        assert host.link_names(NODE) == ["fab0", "lo"] and f".120@{nic}" in run("ip", "-n", HOST, "link")
+        await agent.commit(agent.transaction("t2", operation(stop={"nodes": [NODE]})))
+        assert f".120@{nic}" not in run("ip", "-n", HOST, "link")
+    finally:
+        run("ip", "-n", HOST, "link", "del", nic)

@@ -94,13 +94,17 @@ def test_only_what_is_ours_is_removed(change: dict[str, Any]) -> None:
         (NODE, {**NICS, "eth0.120": replace(FOREIGN, mtu=1400)}, "run: ip link set dev eth0.120 mtu 1500"),
         (NODE, {**NICS, "eth0.120": replace(FOREIGN, up=False)}, "run: ip link set dev eth0.120 up, or remove it"),
         (NODE, {**NICS, "vlan120": FOREIGN}, "vlan120 has VLAN 120 of eth0; remove it, or rename it to eth0.120"),
-        (
-            spec(nics=["enp129s0f0np0"], vlan=120, taggedNics=["enp129s0f0np0"]).attachment,
-            {"enp129s0f0np0": NICS["eth0"]},
-            "enp129s0f0np0.120 would have a name of more than 15 characters",
-        ),
     ],
 )
 def test_reasons_against_a_host(node: Attachment, nics: dict[str, HostNic], reason: str) -> None:
     (found,) = vlan.reasons(node, nics, ALIAS)
     assert reason in found
+
+
+def test_nics_with_long_names_get_vlan_interfaces_that_fit_and_go_again() -> None:
+    names = ["enp59s0f0np0", "enp94s0f0np0"]
+    node = spec(nics=names, vlan=4094, taggedNics=names).attachment
+    made = {node.parent(number): replace(OURS, parent=nic, vlan=4094) for number, nic in enumerate(names)}
+    assert len(made) == 2 and all(len(name) <= 15 for name in made)
+    assert not vlan.reasons(node, dict.fromkeys(names, NICS["eth0"]) | made, ALIAS)
+    assert len(vlan.drop_commands(made, set(), ALIAS)) == 2

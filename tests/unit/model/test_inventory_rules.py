@@ -221,12 +221,6 @@ SINGLE: list[tuple[str, Change, str, str]] = [
         "$.fabric.borders.edge.vlan",
         "$.fabric.switches.sw2.openflow.nativeVlan",
     ),
-    (
-        "long name of a tagged nic",
-        lambda d: d["hosts"]["h1"]["attachments"][0].update(tagged=True, nic="enp65s0f0np0"),
-        "$.hosts.h1.attachments[0].nic",
-        "at most 10",
-    ),
 ]
 
 
