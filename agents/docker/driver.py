@@ -156,7 +156,7 @@ class DockerDriver(HostDriver):
         reasons = [reason for spec in specs for reason in await asyncio.to_thread(self._secrets.reasons, spec)]
         wanted = dict.fromkeys((spec.image, spec.image_id) for spec in specs)
         found = await together(*(self._image_reason(image, image_id) for image, image_id in wanted))
-        reasons += await self._volumes.reasons(specs)  # the images are here now, and tell which volumes they declare
+        reasons += await self._volumes.reasons(specs) + await self._containers.reasons(specs)  # the images are here now
         return tuple(dict.fromkeys([*own, *(reason for reason in found if reason), *reasons]))
 
     async def _image_reason(self, reference: str, image_id: str | None) -> str | None:

@@ -46,7 +46,8 @@ class Layers:
         if path := await self._reads.get(layers, lambda: asyncio.to_thread(first)):
             raise NodeFault(
                 f"a layer of image {reference} has the device node {path[:200]!a}, which accounts of the host could"
-                ' open; see "Device nodes" in docs/security.md'
+                " open; build it on a newer base or as one layer without that, or give its network the capability MKNOD"
+                ' ("Device nodes" in docs/security.md)'
             )
 
 

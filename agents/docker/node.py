@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -106,12 +106,36 @@ class NodeContainers(OwnContainers):
         except NamespaceGone as error:
             raise NodeError(str(error)) from error
 
+    async def reasons(self, specs: Sequence[NodeSpec]) -> list[str]:
+        """Tell why the images of new nodes would be refused, before others stop to make way for them."""
+
+        async def of(spec: NodeSpec) -> str | None:
+            try:
+                await self._image(spec)
+            except NodeError as error:
+                return error.reason
+            return None
+
+        return [reason for reason in await together(*map(of, specs)) if reason]
+
+    async def _image(self, spec: NodeSpec, *, committed: bool = False) -> Mapping[str, Any] | None:
+        """A node's image as `inspect` shows it, if a container may be made of that."""
+        found = await self._engine.image(spec.image_id or spec.image)
+        require_whole(spec.image, found or {})
+        require_modest(spec.image, found)
+        ran_here = committed and spec.image_id is not None  # perhaps under an agent that did not search
+        makes_devices = "MKNOD" in (*self._policy.capabilities, *spec.container.get("capabilities", ()))
+        if not (ran_here or makes_devices):
+            await self._layers.require_no_device(spec.image, found or {})
+        return found
+
     async def create(self, spec: NodeSpec, tx: str) -> tuple[str, str]:
         """Make a new node; returns the ids of workload and sandbox. Raises NodeError if its name is in use."""
         paths, nics = await together(self._place(spec, _claim(spec, tx)), self._plugs.host_nics())
         sandbox = await self._create_sandbox(spec, tx)
         workload, _ = await together(
-            self._create_workload(spec, tx, sandbox, paths), self._start_sandbox(spec, sandbox, nics)
+            self._create_workload(spec, tx, sandbox, paths, {}, committed=False),
+            self._start_sandbox(spec, sandbox, nics),
         )
         await self._start_workload(workload, spec.container)
         return workload, sandbox
@@ -144,7 +168,7 @@ class NodeContainers(OwnContainers):
             actions += await self._plugs.mend(spec.node, spec.attachment, up, holder, namespace)
         if workload is None and phase is not None:
             await self._require_volume(spec)
-        workload = await self._mend_workload(spec, tx, workload, sandbox, volumes, actions)
+        workload = await self._mend_workload(spec, tx, workload, sandbox, volumes, actions, committed=phase is not None)
         await self._orphans.note(spec.node, workload, sandbox)
         if phase is not None:
             for one, policy in ((workload, RESTART_COMMITTED), (sandbox, "no")):
@@ -193,13 +217,15 @@ class NodeContainers(OwnContainers):
         sandbox: Container,
         volumes: Mapping[str, str],
         actions: list[str],
+        *,
+        committed: bool = False,
     ) -> Container:
         """Have the workload run; a new one gets the `volumes` that Docker named for the one before it, by path."""
         if found is not None and found.status in ALIVE:
             return found
         paths = await self._place(spec, _claim(spec, tx))
         if found is None:
-            await self._create_workload(spec, tx, sandbox.id, paths, volumes)
+            await self._create_workload(spec, tx, sandbox.id, paths, volumes, committed=committed)
             actions.append(f"made the {WORKLOAD}")
         else:
             await require_plain_accounts(self._engine, found)
@@ -347,21 +373,17 @@ class NodeContainers(OwnContainers):
             raise
 
     async def _create_workload(
-        self, spec: NodeSpec, tx: str, sandbox: str, paths: Paths, volumes: Mapping[str, str] | None = None
+        self, spec: NodeSpec, tx: str, sandbox: str, paths: Paths, volumes: Mapping[str, str], *, committed: bool
     ) -> str:
         labels = self._owner.labels(WORKLOAD, spec.node, tx)
         image = spec.image_id or spec.image
-        found = await self._engine.image(image)
-        require_whole(spec.image, found or {})
-        require_modest(spec.image, found)
+        found = await self._image(spec, committed=committed)
         declared = declared_volumes(spec.node, found)
         # An agent of an earlier version left volumes to Docker, which named them by chance.
-        declared |= {path: name for path, name in (volumes or {}).items() if path in declared}
+        declared |= {path: name for path, name in volumes.items() if path in declared}
         paths = replace(paths, volumes=declared)
         init = not is_init(found, spec.command, spec.container.get("entrypoint"))
         config = workload_config(spec, image, sandbox, labels, paths, self._policy, init=init)
-        if "MKNOD" not in config["HostConfig"]["CapAdd"]:  # with that it could make them itself
-            await self._layers.require_no_device(spec.image, found or {})
         if spec.idle:
             config = idling(config, found, await in_thread(busybox))
         try:

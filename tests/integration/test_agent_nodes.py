@@ -18,7 +18,7 @@ import schemas
 from agents.docker.containers import POOL, SANDBOX_IMAGE, Owner, sandbox_config
 from agents.docker.engine import DockerError
 from agents.docker.sandboxes import Sandboxes
-from agents.driver import HostUnreachable
+from agents.driver import HostUnreachable, NodeFault
 from agents.files import NodeFiles
 from agents.namespace import Namespace
 from agents.plugs import Plugs
@@ -33,13 +33,13 @@ from tests.integration.agent_support import (
     WEB,
     Agent,
     DockerHost,
-    _web_archive,
     inside,
     neighbours,
     node_spec,
     operation,
     run,
     running_agent,
+    web_archive,
 )
 from tests.waiting import until
 
@@ -481,7 +481,7 @@ def test_the_test_namespace_is_left_again() -> None:
 async def test_an_image_with_a_disk_is_only_for_who_may_make_one(host: DockerHost, agent: Agent) -> None:
     disk = tarfile.TarInfo("disk")
     disk.type, disk.devmajor = tarfile.BLKTYPE, 7
-    host.client.import_image_from_data(disk.tobuf() + _web_archive(), "disk", "1")
+    host.client.import_image_from_data(disk.tobuf() + web_archive(), "disk", "1")
     spec = node_spec(image="disk:1", command=["/bin/busybox", "sleep", "600"], health=None)
     tx = agent.transaction("t1", operation([spec]))
     with pytest.raises(Refused, match="device node '/disk'"):
@@ -489,3 +489,9 @@ async def test_an_image_with_a_disk_is_only_for_who_may_make_one(host: DockerHos
     assert "shop-app-1" not in host.names()
     await agent.participant.abort(tx)
     await agent.add("t2", {**spec, "container": {"capabilities": ["MKNOD"]}})
+    older = NodeSpec.parse({**spec, "imageId": host.inspect("shop-app-1")["Image"]})  # as 0.1.1 has started it
+    assert "device node" in str(await agent.driver.check([older])), "asked before a node stops for its successor"
+    host.client.remove_container("shop-app-1", force=True)
+    with pytest.raises(NodeFault, match="device node"):  # a name may have come to mean another image
+        await agent.driver.keep(replace(older, image_id=None), "t2", "admitted")
+    assert "made the workload" in await agent.driver.keep(older, "t2", "admitted")
