@@ -201,6 +201,7 @@ def _without_upstreams(text: str, names: Sequence[str]) -> str:
     """Beside ``upstream app {``, nginx means that group by ``http://app``, and not port 80 of a host."""
     for name in set(re.findall(r"(?m)^[ \t]*upstream\s+([\w.-]+)\s*\{", text)).intersection(names):
         text = re.sub(rf"://{re.escape(name)}(?![\w.:-])", "", text)
+        text = re.sub(rf"\bserver\s+{re.escape(name)}(?=[\s;])", r"\g<0>:80", text)  # the default of nginx
     return text
 
 

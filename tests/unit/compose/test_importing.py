@@ -431,7 +431,8 @@ def test_keys_that_are_secret_are_told_among_the_passwords() -> None:
     assert any("in the document (web ADMIN_KEY, web APP_KEY)" in step for step in made(text).report.steps)
 
 
-def test_an_upstream_of_nginx_that_is_called_as_its_service_names_no_port() -> None:
+@pytest.mark.parametrize(("server", "port"), [("app:8080", "8080/tcp"), ("app", "80/tcp"), ("app weight=2", "80/tcp")])
+def test_an_upstream_of_nginx_that_is_called_as_its_service_names_no_port(server: str, port: str) -> None:
     text = "services:\n  web: {image: nginx, volumes: ['./nginx.conf:/etc/nginx.conf']}\n  app: {image: demo}"
-    site = "server { location / { proxy_pass http://app; } }\nupstream app {\n  server app:8080;\n}"
-    assert [list(one.ports) for one in made(text, nginx_conf=site).report.talks if not one.guessed] == [["8080/tcp"]]
+    site = "server { location / { proxy_pass http://app; } }\nupstream app {\n  server " + server + ";\n}"
+    assert [list(one.ports) for one in made(text, nginx_conf=site).report.talks if not one.guessed] == [[port]]
