@@ -111,6 +111,10 @@ class Builder:
             expected = f"at most {most:g} nodes that one call starts ([limits] new_nodes); scale up in several calls"
             raise PlanRefused(fault(network_path(network.name, "scale"), f"{self._starting} new nodes", expected))
 
+    def added(self) -> list[NodeState]:
+        """The nodes that the steps so far have made."""
+        return [self.now.nodes[name] for name in self.now.nodes.keys() - self._before.nodes.keys()]
+
     def host(self, name: str) -> Host:
         """A host that exists."""
         assert self.now.inventory is not None

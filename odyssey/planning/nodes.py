@@ -55,7 +55,7 @@ def grow(builder: Builder, groups: Iterable[Sequence[Network]], target_of: Targe
         _replace(builder, [node for target in targets for node in target.replace])
         wanted = [(builder.made(target.network.key), ordinal) for target in targets for ordinal in target.start]
         for part in _batches(builder.options.starts, wanted, [network for network, _ in wanted]):
-            allocator = allocator or Allocator(builder.now)
+            allocator = allocator or Allocator(builder)
             try:
                 start(builder, allocator, part, ADMITTED)
             except PlanRefused as refused:
@@ -187,7 +187,7 @@ def keep_standby(builder: Builder, networks: Iterable[Network]) -> None:
         wanted += [(builder.made(network.key), ordinal) for ordinal in fresh(builder.now, network, missing)]
     retire(builder, surplus)
     for part in _batches(builder.options.starts, wanted, [network for network, _ in wanted]):
-        allocator = allocator or Allocator(builder.now)
+        allocator = allocator or Allocator(builder)
         start(builder, allocator, part, STANDBY)
 
 

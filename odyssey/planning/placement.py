@@ -22,6 +22,7 @@ from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import STANDBY, NodeState
 from odyssey.model.waits import Cause
+from odyssey.planning.builder import Builder
 from odyssey.planning.images import Image
 from odyssey.planning.separation import Separation
 from odyssey.planning.sharing import sharers
@@ -46,6 +47,8 @@ class Room:
     nodes: int = 0
     pending: int = 0
     """Of the nodes, those that are only about to be: no list of nodes shows them."""
+    planned: int = 0
+    """Likewise, those that the plan in the making has put here."""
     machines: int = 0
     networks: Counter[str] = field(default_factory=Counter)
     standby: Counter[str] = field(default_factory=Counter)
@@ -66,7 +69,11 @@ class Room:
         """Why a node does not fit here, with numbers; None if it fits."""
         is_full = self.nodes >= self.host.nodes
         why = f"holds {self.nodes} of {self.host.nodes} nodes" if is_full else self._short(network.resources)
-        return f"{why}, counting {plural(self.pending, 'node')} being started" if why and self.pending else why
+        if why is None:
+            return None
+        unseen = (self.pending, "being started"), (self.planned, "of this plan")
+        told = " and ".join(f"{plural(count, 'node')} {which}" for count, which in unseen if count)
+        return f"{why}, counting {told}" if told else why
 
     def lacks_for(self, shape: Shape) -> str | None:
         """The same of a machine."""
@@ -178,7 +185,8 @@ class Allocator:
     `suspects` are chosen last among the hosts that spread nodes equally well; with `shuns`, last of all.
     """
 
-    def __init__(self, snapshot: Snapshot, suspects: Container[str] = (), *, shuns: bool = False) -> None:
+    def __init__(self, builder: Builder, suspects: Container[str] = (), *, shuns: bool = False) -> None:
+        snapshot = builder.now
         assert snapshot.inventory is not None
         self._suspects, self._shuns = suspects, shuns
         self._snapshot = snapshot
@@ -186,6 +194,8 @@ class Allocator:
         self._taken = set(snapshot.taken_addresses())
         self._pools: dict[str, AddressPool] = {}
         self._rooms = rooms(snapshot)
+        for node in builder.added():
+            self._rooms[node.host].planned += 1
         self._awaited = kept_places(snapshot)
         self._spreads: dict[tuple[str, int], _Spread] = {}  # by network and revision
         self._clusters: dict[tuple[str, str], _Spread] = {}  # by platform and image
@@ -243,8 +253,7 @@ class Allocator:
         if network.shares:
             shared = shared or self._shared.get(network.platform) or home
             shared = self._shared[network.platform] = shared or self._for_all(network, node, image)
-        reasons: dict[str, str] = {}
-        ranks: dict[str, _Rank] = {}
+        reasons, ranks = dict[str, str](), dict[str, _Rank]()
         spread, cluster = self._spread(network), self._cluster(network)
         for name, room in self._rooms.items():
             if (reason := self._objection(room, network, node, image, home, shared)) is not None:
@@ -275,6 +284,7 @@ class Allocator:
             expected = f"a free address for {node}; all are in use or held by open transactions"
             raise PlanRefused(lack(Cause.SUBNET, network_path(network.name, "subnet"), str(network.subnet), expected))
         room.take(network.key, network)
+        room.planned += 1
         self._awaited.get(room.host.name, {}).pop(node, None)
         spread.take(room.host)
         cluster.take(room.host)
@@ -425,5 +435,7 @@ def _no_host(network: Network, node: str, reasons: dict[str, str], cause: Cause,
         return lack(cause, "$.networks", "a node to start", expected)  # one fault for all networks
     if not full:
         return lack(cause, network_path(network.name), node, expected)
-    need = f"{network.resources.cpus:g} cpus and {network.resources.memory} MiB for {node}"
+    default = " (the default)" if network.cpu_limit is None else ""
+    expected += '; lower "resources" or the number of nodes, or give the inventory more "capacity"'
+    need = f"{network.resources.cpus:g} cpus{default} and {network.resources.memory} MiB for {node}"
     return lack(cause, network_path(network.name, "resources"), need, expected)

@@ -76,7 +76,7 @@ class HomeGoal(NetworkGoal):
             made = builder.made(network.key) if node is None else builder.definition(node)
             ordinal = node_ordinal(self.platform, self.network, self.node)
             assert ordinal is not None
-            start(builder, Allocator(builder.now), [(made, ordinal)], phase, copy)
+            start(builder, Allocator(builder), [(made, ordinal)], phase, copy)
         users = map(network_document, (network.key, *now.dependents(network.key)))
         return {*users, node_document(self.node), *copy.locks}
 

@@ -86,7 +86,7 @@ def _start(builder: Builder, goals: Sequence[StartGoal]) -> set[str]:
         if (both := {platform_document(goal.platform), network_document(network.key)}) <= builder.now.reserved:
             locks |= both
     if wanted:  # a start that has suspects shares no transaction
-        start(builder, Allocator(builder.now, goals[0].suspects, shuns=goals[0].shuns), wanted, STANDBY)
+        start(builder, Allocator(builder, goals[0].suspects, shuns=goals[0].shuns), wanted, STANDBY)
     return locks
 
 

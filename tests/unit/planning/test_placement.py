@@ -436,3 +436,15 @@ def test_processors_are_kept_free_always_and_limited_only_where_the_document_say
     found = state.network("shop/app")
     assert found is not None and state.inventory is not None and found.resources.cpus == 0.5
     assert node_spec(state.nodes["shop-app-1"], found, state.inventory, {})["resources"] == said
+
+
+@pytest.mark.parametrize("scale", [{"count": 2}, {"count": 1, "standby": 1}])
+@pytest.mark.parametrize(("resources", "default"), [({"memoryMiB": 8}, True), ({"cpus": 0.5, "memoryMiB": 8}, False)])
+def test_a_refusal_for_room_tells_what_its_own_plan_takes_and_the_remedy(
+    scale: Json, resources: Json, default: bool
+) -> None:
+    empty = snapshot({"inventory": inventory(1, cpus=2)}, hosts=1)
+    state = apply(platform({"web": network(9, count=3)}, "blog"), empty)
+    (message,) = refusal(one(**scale, resources=resources), state).values()
+    assert 'h1: 0 of 2 cpus free, counting 1 node of this plan; lower "resources"' in message
+    assert ("0.5 cpus (the default)" in message) == default
