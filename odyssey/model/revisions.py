@@ -20,7 +20,7 @@ TEMPLATE = (
 """Fields of a network's document that a node keeps as they were when it was made."""
 
 _STACK = re.compile(
-    r"^[ \t]+(?:at .* \{\n(?: .*\n)*\}|(?:at|from) (?=.*(?::\d|\)$)).*|\.\.\. \d+ .*)$|^Node\.js v.*", re.MULTILINE
+    r"^[ \t]+(?:at .* \{\n(?: .*\n){0,20}\}|(?:at|from) (?=.*(?::\d|\)$)).*|\.\.\. \d+ .*)$|^Node\.js v.*", re.MULTILINE
 )
 """What Java, Ruby and Node.js print below an error."""
 
