@@ -303,3 +303,13 @@ async def test_what_a_person_publishes_or_may_not_is_in_the_audit_log(site: Site
     assert found[1:] == [
         ("publish:deploy.begun", "done"), ("connection", "refused"), ("publish:scaling.shop.app", "refused"),
     ]  # fmt: skip
+
+
+async def test_the_end_of_an_account_counts_in_its_own_time_zone(slapd: Slapd) -> None:
+    for name, hours, zone in (("alice", 9 - 1, "+0900"), ("bob", -8 + 1, "-08")):
+        end = time.strftime("%Y%m%d%H%M", time.gmtime(time.time() + hours * 3600))
+        slapd.modify(slapd.dn(name), "add", "pwdEndTime", end + zone)
+    slapd.modify(slapd.dn("bob"), "add", "shadowExpire", "0")
+    async with running(ldap=slapd.table()) as site:
+        await site.enter("bob")
+        assert await site.turned_away("alice") == WRONG

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import socket
 import ssl
 import time
@@ -47,8 +48,8 @@ _DISABLED = {
     "pwdAccountLockedTime": lambda value: value.startswith(b"00000101"),
     # Active Directory: tenths of a microsecond since 1601, and 0 for never.
     "accountExpires": lambda value: value.isdigit() and 0 < int(value[:20]) < (time.time() + 11644473600) * 1e7,
-    "krbPrincipalExpiration": lambda value: value < _now(),  # FreeIPA
-    "pwdEndTime": lambda value: value < _now(),  # OpenLDAP, which itself refuses only the password
+    "krbPrincipalExpiration": lambda value: value < _now(value),  # FreeIPA
+    "pwdEndTime": lambda value: value < _now(value),  # OpenLDAP, which itself refuses only the password
     # RFC 2307: days since 1970, and 0 or -1 for never. Servers leave it to their clients.
     "shadowExpire": lambda value: value.isdigit() and 0 < int(value[:20]) * 86400 < time.time(),
 }
@@ -239,9 +240,11 @@ class Ldap(Directory):
             raise Away(f"{ca} holds no certificate in PEM") from error
 
 
-def _now() -> bytes:
-    """To compare with a Generalized Time in UTC (RFC 4517, 3.3.13)."""
-    return time.strftime("%Y%m%d%H%M%S", time.gmtime()).encode()
+def _now(like: bytes) -> bytes:
+    """To compare with a Generalized Time (RFC 4517, 3.3.13), in its zone: servers give it as it was written."""
+    zone = re.search(rb"([+-])(\d\d)(\d\d)?$", like)
+    ahead = int(zone[1] + b"60") * (int(zone[2]) * 60 + int(zone[3] or 0)) if zone else 0
+    return time.strftime("%Y%m%d%H%M%S", time.gmtime(time.time() + ahead)).encode()
 
 
 def _values(entry: SearchResultEntry, name: str) -> list[bytes]:
