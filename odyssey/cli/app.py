@@ -22,6 +22,8 @@ READ_TIMEOUT = 65.0
 """The same where switches are read for the answer."""
 _FREE_TEXT = ("command", "entrypoint", "reason", "text")
 """The parameters that may be empty."""
+_UNCHECKED = ("fabric.path", "fabric.verify", "fabric.capacity", "fabric.counters", "switch.flows")
+"""The questions whose answers odysseyd passes on as the controller gave them."""
 
 
 class App:
@@ -33,12 +35,15 @@ class App:
         self.out = Output()
         self.documents = False
         """Whether the user gave a JSON document: then faults have their paths in it."""
+        self.asked = ""
+        """The last question."""
 
     def ask(self, method: str, params: Mapping[str, Any] = {}, seconds: float = QUESTION_TIMEOUT) -> dict[str, Any]:
         """Ask odysseyd with those `params` that are not None: an option that was not given. Raises Failure.
 
         A question that takes long tells its steps meanwhile.
         """
+        self.asked = method
         given = {name: value for name, value in params.items() if value is not None}
         with self.session() as session:
             return session.call(method, given, timeout=seconds, on_progress=self._tell)
@@ -94,6 +99,15 @@ class Command(Strict):
     def __init__(self, *, callback: Callable[..., Any], **more: Any) -> None:
         super().__init__(callback=click.pass_obj(callback), **more)
         output_option(self)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
+            if ctx.ensure_object(App).asked not in _UNCHECKED:
+                raise
+            # Python would exit with 1, which says that a path is closed or a switch differs.
+            raise Failure(f"the controller's answer cannot be shown: {error!r:.200}", Exit.FAILED) from error
 
 
 class Group(click.Group):

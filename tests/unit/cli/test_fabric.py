@@ -330,3 +330,15 @@ def test_draw_writes_a_file_or_stdout(ctl: Ctl, daemon: FakeDaemon, tmp_path: Pa
     assert (written.exit_code, written.stdout) == (0, "")
     assert (tmp_path / "fabric.svg").read_text() == printed.stdout
     assert ctl("fabric", "draw", "-o", str(tmp_path / "none" / "x.svg")).exit_code == 2
+
+
+@pytest.mark.parametrize(("line", "method", "code"), [
+    ("path a b", "fabric.path", 255), ("fabric verify", "fabric.verify", 255), ("switch flows sw1", "switch.flows", 4),
+    ("fabric capacity", "fabric.capacity", 4), ("fabric counters", "fabric.counters", 4),
+])  # fmt: skip
+def test_a_garbled_answer_is_an_error_and_no_verdict(
+    ctl: Ctl, daemon: FakeDaemon, line: str, method: str, code: int
+) -> None:
+    daemon.answers[method] = dict.fromkeys(("open", "equal", "switches", "entries", "nodes"), "x")
+    result = ctl(*line.split())
+    assert result.exit_code == code and "the controller's answer cannot be shown" in result.stderr
