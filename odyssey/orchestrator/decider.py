@@ -285,8 +285,8 @@ class Decider:
 
     @property
     def waits(self) -> Mapping[str, str]:
-        """The same in words alone."""
-        return {key: one.text for key, one in self.hindrances.items()}
+        """The same in words alone; where nothing hinders an update, the step that it is in."""
+        return self._engine.unfinished() | {key: one.text for key, one in self.hindrances.items()}
 
     @property
     def frozen(self) -> str | None:

@@ -8,7 +8,7 @@ import contextlib
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
@@ -349,3 +349,15 @@ async def test_only_its_own_plans_wait_for_the_images_of_a_large_platform(
         await world.call("scaleNetwork", f"{name}-more", {"platform": name, "Network": {"name": "app", "count": 3}})
         await world.engine.pursue(FinishGoal(document, {}), "", "test")
         assert ["large:1" in one.args[0].images for one in asked.await_args_list] == [document is large] * 2
+
+
+async def test_an_update_tells_whom_its_transaction_waits_for(world: World) -> None:
+    await world.apply(BLOG)
+    document = platform({"app": network(3, image="app:2")}, "blog")
+    update = asyncio.create_task(world.call("addPlatform", "update", {"document": document}))
+    await until(lambda: world.view.state().rollout("blog/app").active and not world.engine.doing(), "the update")
+    for held in ("network/blog/app", "node/blog-app-1"):
+        record = Mock(id="admit-1.1", objects=(held,), awaited=lambda: ("h2",))
+        with patch.object(world.view, "unfinished", return_value=[record]):
+            assert world.decider.waits == {"blog/app": "transaction admit-1.1, which has asked h2"}
+    update.cancel()
