@@ -134,7 +134,9 @@ def decide(outlook: Outlook) -> Decisions:
         if step.start and (why := unstarted(outlook, network)) is not None:
             waits[key] = why
             continue
-        goals += _goals(outlook, network, step)
+        goals += (moves := list(_goals(outlook, network, step)))
+        if any(one.goal.is_urgent(outlook.state) for one in moves):
+            needed |= concerned(outlook.state, key) & outlook.state.reserved
         if (why := _waits(outlook, network, members, step)) is not None:
             waits[key] = why
     goals += _closed(outlook)

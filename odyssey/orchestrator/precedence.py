@@ -4,6 +4,7 @@
 A node that is lost or hangs gets its share of all connections until a transaction takes it out, which needs its
 network. A call may hold that for as long as images come, nodes start, drain or stop. So it lends its locks while it
 only waits, and a start of it is aborted. Afterwards it plans the rest anew; no other call has passed it.
+The same goes for the admission that ends the outage of a network, which needs the networks of its users.
 """
 
 from __future__ import annotations
@@ -126,7 +127,7 @@ class Precedence:
     async def _give_way(self, work: Work) -> None:
         """Wait until no repair needs what `work` holds, at most `give_way` seconds."""
         work.gave_way += 1
-        work.tell({"kind": "message", "text": "waiting for a repair: nodes that are lost or ill are taken out first"})
+        work.tell({"kind": "message", "text": "waiting for a repair: nodes that are lost, ill or missing come first"})
         held = self._locks.held_by(work.call.id)
         async with self._lending(work):
             with suppress(TimeoutError):

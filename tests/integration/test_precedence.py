@@ -82,6 +82,22 @@ async def test_a_start_gives_way_and_is_begun_again(orchestra: Orchestra, fault:
     assert [one["state"] for one in answer["transactions"]][:2] == ["aborted", "committed"]
 
 
+async def test_a_start_gives_way_to_the_return_of_what_it_needs(orchestra: Orchestra) -> None:
+    networks = {"db": network(31, stateful={"volume": "/data"}), "app": network(30, dependsOn={"db": opening(80)})}
+    await orchestra.serve("addPlatform", "apply", {"document": platform(networks)})
+    (db,) = (await orchestra.ask("node.list", platform="shop", network="db"))["nodes"]
+    await power_cut(orchestra, db["host"], "shop-db-1")
+    await until(lambda: not gets_requests(orchestra, "shop-db-1"), "the database is taken out")
+    call, gate, _ = await slowly(orchestra, "scaleNetwork", scale(2))
+    orchestra.members[db["host"]].gates.clear()
+    orchestra.members["controller"].down = frozenset()
+    await orchestra.join(db["host"])
+    await until(lambda: gets_requests(orchestra, "shop-db-1"), "the database serves")
+    gate.set()
+    answer = await call
+    assert [one["state"] for one in answer["transactions"]] == ["aborted", "committed"], answer
+
+
 @pytest.mark.parametrize("fault", [power_cut, hang])
 async def test_a_drain_goes_on_meanwhile(orchestra: Orchestra, fault: Fault) -> None:
     nodes = await apply(orchestra, 3, drain={"timeout": 600})

@@ -112,6 +112,10 @@ class AdmitGoal(MoveGoal):
     def plan(self, builder: Builder) -> Iterable[str]:
         return _admit(builder, [self])
 
+    def is_urgent(self, snapshot: Snapshot) -> bool:
+        """Where none serves: the nodes that a call starts may need these to become healthy."""
+        return not self.admitted(snapshot)
+
 
 def _admit(builder: Builder, goals: Sequence[AdmitGoal]) -> set[str]:
     if nodes := [node for goal in goals for node in goal.standing(builder, STANDBY)]:
@@ -149,7 +153,7 @@ class WithdrawGoal(MoveGoal):
         return self.users(builder)
 
     def is_urgent(self, snapshot: Snapshot) -> bool:
-        """Not for the last nodes: they may recover, and no others are admitted before the call has ended."""
+        """Not for the last nodes: they may recover, and no others start while a call holds their network."""
         return self.ill and not self.admitted(snapshot).issubset(self.nodes)
 
 
