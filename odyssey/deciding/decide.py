@@ -221,7 +221,19 @@ def _repairs(outlook: Outlook) -> tuple[list[Decision], frozenset[str]]:
         needed |= concerned(state, key)
         if network_document(key) in outlook.lent and not concerned(state, key) & taken:  # else the mover does it
             goals.append(Decision(goal, reason, f"change {key}", ill=ill))
-    return goals, frozenset(needed)
+    return goals, frozenset(needed.union(_about_to_return(state)))
+
+
+def _about_to_return(state: Snapshot) -> Iterator[str]:
+    """Networks without nodes, while the host of a volume stops the old one.
+
+    A call that holds one has planned without that node, and nobody else may start it: so the call plans anew.
+    """
+    for key, network in state.networks.items():
+        if network.returning and not state.nodes_of(key):
+            names = {name for name in network.returning if network.homes.get(name) in state.present}
+            if names.intersection(state.taken_names()).difference(state.pending):
+                yield network_document(key)
 
 
 def _ill(outlook: Outlook) -> Mapping[str, list[NodeState]]:

@@ -82,20 +82,31 @@ async def test_a_start_gives_way_and_is_begun_again(orchestra: Orchestra, fault:
     assert [one["state"] for one in answer["transactions"]][:2] == ["aborted", "committed"]
 
 
-async def test_a_start_gives_way_to_the_return_of_what_it_needs(orchestra: Orchestra) -> None:
-    networks = {"db": network(31, stateful={"volume": "/data"}), "app": network(30, dependsOn={"db": opening(80)})}
+@pytest.mark.parametrize("service", ["scaleNetwork", "addPlatform"])
+async def test_a_start_gives_way_to_the_return_of_what_it_needs(orchestra: Orchestra, service: str) -> None:
+    whole = {"cpus": INVENTORY["hosts"]["h1"]["capacity"]["cpus"]}  # no other node may start where nothing is slow
+    networks = {
+        "db": network(31, stateful={"volume": "/data"}, resources=whole),
+        "app": network(30, dependsOn={"db": opening(80)}),
+    }
     await orchestra.serve("addPlatform", "apply", {"document": platform(networks)})
     (db,) = (await orchestra.ask("node.list", platform="shop", network="db"))["nodes"]
     await power_cut(orchestra, db["host"], "shop-db-1")
     await until(lambda: not gets_requests(orchestra, "shop-db-1"), "the database is taken out")
-    call, gate, _ = await slowly(orchestra, "scaleNetwork", scale(2))
-    orchestra.members[db["host"]].gates.clear()
+    networks["app"]["scale"]["count"] = 2
+    more = scale(2) if service == "scaleNetwork" else {"document": platform(networks)}
+    call, gate, _ = await slowly(orchestra, service, more)
+    home, stopped = orchestra.members[db["host"]], asyncio.Event()
+    home.gates = {"stop": stopped}
     orchestra.members["controller"].down = frozenset()
-    await orchestra.join(db["host"])
+    await orchestra.join(home.name)
+    await until(home.reached.is_set, "the old node is being stopped")
+    await looks(orchestra, home.name)
+    stopped.set()
     await until(lambda: gets_requests(orchestra, "shop-db-1"), "the database serves")
     gate.set()
     answer = await call
-    assert [one["state"] for one in answer["transactions"]] == ["aborted", "committed"], answer
+    assert answer["state"] == "done" and [one["state"] for one in answer["transactions"]].count("aborted") == 1, answer
 
 
 @pytest.mark.parametrize("fault", [power_cut, hang])
