@@ -43,6 +43,11 @@ class Briefs:
             except NodeError as error:
                 _log.warning("node %s starts without its new neighbours: %s", spec.node, error.reason)
 
+    def forget(self, node: str, tx: str) -> None:
+        """Note that `tx` was aborted; a later one may have started a node of the same name."""
+        if node in self._written and self._written[node][0] == tx:
+            del self._written[node]
+
     def told(self, spec: NodeSpec, tx: str) -> str:
         """`spec.told`; but while file and journal differ a mark that fits nothing, so that odysseyd tells it anew."""
         started, file = self._written.get(spec.node, (None, {}))

@@ -448,6 +448,7 @@ class AgentParticipant(Participant):
             if spec.control is not None and (await self._driver.nodes()).get(spec.node, NodeFacts()).tx == tx:
                 await self._topologies.leave(spec)
             self._table.forget(spec.node)
+            self._answers.briefs.forget(spec.node, tx)
             return await self._driver.discard(spec, tx, self._used.keys())
 
     # Questions

@@ -45,3 +45,12 @@ async def test_a_node_that_starts_gets_new_neighbours_at_once_and_its_on_change_
     assert not await seems_up_to_date()  # also if the database has gone again
     await stage.commit(stage.tx("t3", operation(neighbours={"files": {NODE: neighbours(NODE, 5)}})), "neighbours")
     assert await seems_up_to_date() and driver.written[-1].on_change is not None
+
+
+async def test_nothing_is_kept_of_what_an_aborted_node_was_given() -> None:
+    stage = Stage(driver := NeedsItsDatabase())
+    tx = stage.tx("t1", operation([document(NODE, health=HEALTH)]))
+    await stage.participant.call("brief", {"nodes": {NODE: {"tx": "t1", "dependencies": DB}}}, AsyncMock())
+    await stage.participant.prepare(tx)
+    await stage.participant.abort(tx)
+    assert driver.written and not stage.participant._answers.briefs._written
