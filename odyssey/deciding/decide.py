@@ -232,7 +232,7 @@ def _about_to_return(state: Snapshot) -> Iterator[str]:
     for key, network in state.networks.items():
         if network.returning and not state.nodes_of(key):
             names = {name for name in network.returning if network.homes.get(name) in state.present}
-            if names.intersection(state.taken_names()).difference(state.pending):
+            if names and names.intersection(state.taken_names()).difference(state.pending):
                 yield network_document(key)
 
 
