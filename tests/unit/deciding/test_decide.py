@@ -13,7 +13,6 @@ from odyssey.deciding.canary import Answers
 from odyssey.deciding.decide import STEADY_SECONDS, WARNING_SECONDS, Decisions, decide
 from odyssey.deciding.needs import HELD
 from odyssey.deciding.outlook import NodeSeen
-from odyssey.model.holdings import Holdings
 from odyssey.model.revisions import BAD, DONE, FAILED, PAUSED, UNDOING
 from odyssey.model.waits import Cause
 from odyssey.planning.goals import (
@@ -22,7 +21,6 @@ from odyssey.planning.goals import (
     ReleaseGoal,
     RestartGoal,
     RetireGoal,
-    RevisionGoal,
     RolloutGoal,
     ScaleGoal,
     StartGoal,
@@ -30,10 +28,10 @@ from odyssey.planning.goals import (
     plan,
 )
 from odyssey.planning.steps import PlanRefused, WatchStep
-from odyssey.planning.watching import left_open, stands
+from odyssey.planning.watching import stands
 from tests.unit.deciding.cluster import THEN, UNKEPT, Cluster
 from tests.unit.planning.wishes import apply_platform, remove_nodes, scale_network
-from tests.unit.planning.worlds import Json, World, network, opening, platform, running, snapshot
+from tests.unit.planning.worlds import Json, network, opening, platform, running
 
 
 def shop(**more: Any) -> Json:
@@ -383,19 +381,6 @@ def test_a_rollout_can_be_paused(cluster: Cluster) -> None:
     assert cluster.step().goals == ()
 
 
-def test_what_only_old_nodes_need_is_closed_after_they_have_gone() -> None:
-    before = shop()
-    before["networks"]["cache"] = network(3, count=1)
-    before["networks"]["app"]["dependsOn"]["cache"] = opening(6379)
-    cluster = Cluster(World(snapshot()))
-    cluster.world.wish(apply_platform(before))
-    cluster.world.wish(apply_platform(shop(environment={"CACHE": "no"})))
-    assert "cache" in cluster.world.files["shop-app-1"]["dependencies"]
-    assert len(cluster.world.state.admitted("shop/cache")) == 1
-    cluster.settle()
-    assert set(cluster.world.state.platforms["shop"].networks) == {"app", "db"} and not cluster.world.state.wanted
-
-
 @pytest.mark.parametrize(("name", "node"), [("app", "shop-app-3"), ("db", "shop-db-1")])
 def test_a_node_that_its_agent_does_not_know_stays_until_a_restart_and_then_goes_first(
     cluster: Cluster, name: str, node: str
@@ -434,31 +419,6 @@ def test_an_undo_that_was_paused_still_tells_why_it_began(cluster: Cluster) -> N
     assert cluster.world.state.rollout("shop/app").reason == "it ends"
 
 
-@pytest.mark.parametrize("undone", ["by hand", "by itself"])
-def test_what_was_undone_does_not_come_again_with_the_closing_of_old_ports(cluster: Cluster, undone: str) -> None:
-    document = shop(environment={"V": "2"})
-    document["networks"]["app"]["dependsOn"]["db"] = opening(5433)
-    cluster.world.wish(apply_platform(document))
-    assert not left_open(cluster.world.state), "it is closed after the update"
-    kept = {"shop": ["the old dependsOn of app"]}
-    if undone == "by hand":
-        cluster.go(3)
-        cluster.world.reach(RevisionGoal("shop", "app", 1))
-    else:
-        cluster.breaks = lambda goal: goal.revision == 2
-        cluster.settle()
-        assert left_open(cluster.world.state) == kept
-        cluster.world.reach(RestartGoal("shop", "app", 1))
-    asked = cluster.world.state.rollout("shop/app").to
-    cluster.settle()
-    assert cluster.revisions() == {asked}
-    (found,) = stands(cluster.world.state, WatchStep({"shop/app": asked}), {})
-    assert found.over and found.error is None and "until the next platform apply" in found.text
-    assert left_open(cluster.world.state) == kept
-    cluster.world.wish(apply_platform(shop()))
-    assert not cluster.world.state.wanted
-
-
 def test_each_try_of_a_node_with_data_has_twice_the_time_to_recover(cluster: Cluster) -> None:
     def breaks(goal: StartGoal) -> bool:
         step: Any = plan(cluster.world.state, goal).steps[-1]
@@ -477,30 +437,3 @@ def test_a_watch_compares_a_document_with_the_revisions_once_for_all_networks(cl
     state = replace(cluster.world.state, wanted=cluster.world.state.platforms)
     with patch("odyssey.planning.watching.departed", return_value=()) as compared:
         assert len(stands(state, WatchStep(dict.fromkeys(state.networks, 1)), {})) > compared.call_count == 1
-
-
-@pytest.mark.parametrize("meanwhile", ["undone", "undone and restarted", "built once more"])
-def test_the_closing_of_old_ports_brings_no_image_that_hosts_have_under_the_tag(meanwhile: str) -> None:
-    def build(number: int) -> None:
-        ids = [f"sha256:{n:064x}" for n in range(number + 1)]
-        held = Holdings({"demo:1": ids[-1], **{one: one for one in ids}})
-        world.state = replace(world.state, holdings=dict.fromkeys(world.state.holdings, held))
-
-    def look() -> Any:  # as odysseyd does, which asks hosts only for a plan
-        return replace(found := Cluster.look(cluster), state=replace(found.state, holdings={}))
-
-    cluster = Cluster(world := running(platform({"app": network(1, count=3, peers=opening(1))})))
-    build(1)
-    world.wish(apply_platform(platform({"app": network(1, count=3, peers=opening(2))})))
-    cluster.go(3)
-    if undone := meanwhile.startswith("undone"):
-        world.reach(RevisionGoal("shop", "app", 1))
-    else:
-        build(2)
-    if meanwhile.endswith("restarted"):
-        world.reach(RestartGoal("shop", "app", 1))
-    asked = world.state.rollout("shop/app").to
-    with patch.object(cluster, "look", look):
-        cluster.settle()
-    assert cluster.revisions() == {asked}
-    assert bool(world.state.wanted) == bool(left_open(look().state)) == undone

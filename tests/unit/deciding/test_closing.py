@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What only the old nodes of an update needed is closed after it, and nothing else comes with that."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from odyssey.model.holdings import Holdings
+from odyssey.planning.goals import (
+    RestartGoal,
+    RevisionGoal,
+)
+from odyssey.planning.steps import WatchStep
+from odyssey.planning.watching import left_open, stands
+from tests.unit.deciding.cluster import Cluster
+from tests.unit.deciding.test_decide import shop
+from tests.unit.planning.wishes import apply_platform
+from tests.unit.planning.worlds import World, network, opening, platform, running, snapshot
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    return Cluster(running(shop()))
+
+
+def test_what_only_old_nodes_need_is_closed_after_they_have_gone() -> None:
+    before = shop()
+    before["networks"]["cache"] = network(3, count=1)
+    before["networks"]["app"]["dependsOn"]["cache"] = opening(6379)
+    cluster = Cluster(World(snapshot()))
+    cluster.world.wish(apply_platform(before))
+    cluster.world.wish(apply_platform(shop(environment={"CACHE": "no"})))
+    assert "cache" in cluster.world.files["shop-app-1"]["dependencies"]
+    assert len(cluster.world.state.admitted("shop/cache")) == 1
+    cluster.settle()
+    assert set(cluster.world.state.platforms["shop"].networks) == {"app", "db"} and not cluster.world.state.wanted
+
+
+@pytest.mark.parametrize("undone", ["by hand", "by itself"])
+def test_what_was_undone_does_not_come_again_with_the_closing_of_old_ports(cluster: Cluster, undone: str) -> None:
+    document = shop(environment={"V": "2"})
+    document["networks"]["app"]["dependsOn"]["db"] = opening(5433)
+    cluster.world.wish(apply_platform(document))
+    assert not left_open(cluster.world.state), "it is closed after the update"
+    kept = {"shop": ["the old dependsOn of app"]}
+    if undone == "by hand":
+        cluster.go(3)
+        cluster.world.reach(RevisionGoal("shop", "app", 1))
+    else:
+        cluster.breaks = lambda goal: goal.revision == 2
+        cluster.settle()
+        assert left_open(cluster.world.state) == kept
+        cluster.world.reach(RestartGoal("shop", "app", 1))
+    asked = cluster.world.state.rollout("shop/app").to
+    cluster.settle()
+    assert cluster.revisions() == {asked}
+    (found,) = stands(cluster.world.state, WatchStep({"shop/app": asked}), {})
+    assert found.over and found.error is None and "until the next platform apply" in found.text
+    assert left_open(cluster.world.state) == kept
+    cluster.world.wish(apply_platform(shop()))
+    assert not cluster.world.state.wanted
+
+
+@pytest.mark.parametrize("meanwhile", ["undone", "undone and restarted", "built once more"])
+def test_the_closing_of_old_ports_brings_no_image_that_hosts_have_under_the_tag(meanwhile: str) -> None:
+    def build(number: int) -> None:
+        ids = [f"sha256:{n:064x}" for n in range(number + 1)]
+        held = Holdings({"demo:1": ids[-1], **{one: one for one in ids}})
+        world.state = replace(world.state, holdings=dict.fromkeys(world.state.holdings, held))
+
+    def look() -> Any:  # as odysseyd does, which asks hosts only for a plan
+        return replace(found := Cluster.look(cluster), state=replace(found.state, holdings={}))
+
+    cluster = Cluster(world := running(platform({"app": network(1, count=3, peers=opening(1))})))
+    build(1)
+    world.wish(apply_platform(platform({"app": network(1, count=3, peers=opening(2))})))
+    cluster.go(3)
+    if undone := meanwhile.startswith("undone"):
+        world.reach(RevisionGoal("shop", "app", 1))
+    else:
+        build(2)
+    if meanwhile.endswith("restarted"):
+        world.reach(RestartGoal("shop", "app", 1))
+    asked = world.state.rollout("shop/app").to
+    with patch.object(cluster, "look", look):
+        cluster.settle()
+    assert cluster.revisions() == {asked}
+    assert bool(world.state.wanted) == bool(left_open(look().state)) == undone
