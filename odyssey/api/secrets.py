@@ -91,16 +91,15 @@ class Secrets:
             raise RpcError("refused", f"{', '.join(sorted(strangers))} may not have secret {key}; set it once more")
         offered = asked.params.get("commitment")
         salts = asked.params.get("salts", {}) if offered is not None else {}
-        version, commitment, refused = await self._couriers.hand_in(key, secret["version"], sealed, offered, salts)
+        kept, refused = await self._couriers.hand_in(key, secret["version"], sealed, offered, salts)
         for reason in refused:
             await asked.progress({"kind": "message", "text": f"it gets secret {key} from another host later: {reason}"})
         if (earlier := await self._book.find(call["id"])) is not None:  # a repeat has another salt, yet is that call
-            commitment = earlier.request["data"][0]["System"].get("Secret", {}).get("commitment")
-        elif commitment is None and version == secret["version"]:
+            kept = {**earlier.request["data"][0]["System"].get("Secret", {}), "version": kept["version"]}
+        elif "commitment" not in kept and kept["version"] == secret["version"]:
             text = f"odysseyctl or the hosts are of an earlier release: no host can tell a forged value of {key}"
             await asked.progress({"kind": "message", "text": text})
-        recorded = {"commitment": commitment} if commitment is not None else {}
-        system = {"platform": platform, "Secret": {"name": secret["name"], "version": version, **recorded}}
+        system = {"platform": platform, "Secret": {**kept, "name": secret["name"]}}
         return await self._calls.call(replace(asked, params={**call, "data": [{"System": system}]}))
 
     def _snapshot(self) -> Snapshot:

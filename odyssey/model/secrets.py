@@ -18,7 +18,7 @@ class Secret:
     A version is a rising number and a random one, which tells apart what two people set at the same time and says
     nothing of the value. One that was removed is remembered, so that hosts that were away forget it too.
     `commitments` are those of the versions that hosts may still hand on (`rdmp.sealing.commit_to`); what an earlier
-    release has set has none.
+    release has set has none. `equals` are earlier versions with the same value, which networks had when it was set.
     """
 
     version: str
@@ -26,6 +26,7 @@ class Secret:
     at: str = ""
     by: str = ""
     commitments: Mapping[str, str] = field(default_factory=dict)
+    equals: tuple[str, ...] = ()
 
     @property
     def number(self) -> int:
@@ -35,13 +36,14 @@ class Secret:
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Secret:
         """Parse the document ``secret/<platform>/<name>``."""
-        commitments = document.get("commitments", {})
-        return cls(document["version"], document["removed"], document["at"], document["by"], commitments)
+        commitments, equals = document.get("commitments", {}), tuple(document.get("equals", ()))
+        return cls(document["version"], document["removed"], document["at"], document["by"], commitments, equals)
 
     def document(self) -> dict[str, Any]:
         """The document ``secret/<platform>/<name>``."""
         commitments = {"commitments": dict(self.commitments)} if self.commitments else {}
-        return {"version": self.version, "removed": self.removed, "at": self.at, "by": self.by, **commitments}
+        equals = {"equals": list(self.equals)} if self.equals else {}
+        return {"version": self.version, "removed": self.removed, "at": self.at, "by": self.by, **commitments, **equals}
 
 
 def number(version: str) -> int:

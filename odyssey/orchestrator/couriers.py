@@ -11,10 +11,11 @@ from typing import Any
 
 from odyssey.deciding.secrets import Bring, Forget, Held, errands, giver
 from odyssey.model.holdings import secret_key
+from odyssey.model.secrets import number
 from odyssey.model.sight import Silence
 from odyssey.orchestrator.halt import Halt
 from odyssey.orchestrator.questions import Questions, each
-from odyssey.planning.secrets import may_have, uses
+from odyssey.planning.secrets import Use, in_use, may_have, uses
 from odyssey.state.view import StateView
 from rdmp.loops import loop_failed
 from rdmp.rpc import RpcError
@@ -24,6 +25,8 @@ LOOK_SECONDS = 30.0
 """Seconds between two looks at what hosts have, while nothing changes."""
 AT_ONCE = 16
 """Errands that are run at a time."""
+COMPARED = 8
+"""Earlier versions with which a new value is compared (`equals` of the schema service-call)."""
 
 
 class Couriers:
@@ -93,8 +96,8 @@ class Couriers:
 
     async def hand_in(
         self, key: str, version: str, sealed: Mapping[str, str], commitment: str | None, salts: Mapping[str, str]
-    ) -> tuple[str, str | None, Sequence[str]]:
-        """Have hosts keep a new value; returns its version, the commitment to record, and who did not take it and why.
+    ) -> tuple[dict[str, Any], Sequence[str]]:
+        """Have hosts keep a new value; returns the fields of Secret in its call, and who did not take it and why.
 
         Where the value is the one that the secret has already, that is the version it has. A commitment counts only if
         a host has kept its salt. Raises RpcError if no host took it.
@@ -105,8 +108,12 @@ class Couriers:
         proofs = {host: {"commitment": commitment, "salt": salts[host]} for host in salted.keys() & salts.keys()}
         known = self._view.state().secrets.get(key)
         before = known.version if known is not None and not known.removed and known.version != version else None
-        if (proved := self._commitment(key, before)) and not any(proved in has for has in salted.values()):
-            before = None  # nobody could hand that one on, so the same value makes a new version
+
+        def travels(one: str | None) -> bool:
+            """Where nobody could hand a version on, the same value has to make a new one."""
+            return not (proved := self._commitment(key, one)) or any(proved in has for has in salted.values())
+
+        before = before if travels(before) else None
         asked = {"secret": key, "version": version, **({"before": before} if before is not None else {})}
         parts = {host: {**asked, "sealed": value, **proofs.get(host, {})} for host, value in sealed.items()}
         answers = await each(sealed, lambda host: self._questions.told(host, "keep_secret", parts[host]))
@@ -114,10 +121,27 @@ class Couriers:
         compared = {host: answer["same"] for host, answer in answers.items() if not isinstance(answer, Silence)}
         if not compared:
             raise RpcError("failed", f"no host has taken the value of {key}: {'; '.join(refused)}")
-        if before is not None and True in compared.values() and False not in compared.values():
-            return before, None, refused
-        kept = any(host in proofs and not same for host, same in compared.items())
-        return version, commitment if kept else None, refused
+        if known is not None and before is not None and _agreed(compared.values()):
+            equals = list(filter(travels, known.equals))
+            return {"version": before, **({"equals": equals} if equals else {})}, refused
+        found: dict[str, Any] = {"version": version}
+        if commitment is not None and any(host in proofs and not same for host, same in compared.items()):
+            found["commitment"] = commitment
+        earlier = filter(travels, self._in_use(key) - {version, before})
+        for one in sorted(earlier, key=number)[-COMPARED:]:
+            if await self._equals(one, {host: parts[host] for host in compared}):
+                found.setdefault("equals", []).append(one)
+        return found, refused
+
+    def _in_use(self, key: str) -> set[str]:
+        state, name = self._view.state(), key.partition("/")[2]
+        return {one for network in uses(state).get(key, Use()).networks for one in in_use(state, network, name)}
+
+    async def _equals(self, version: str, parts: Mapping[str, Mapping[str, Any]]) -> bool:
+        """Whether a version has the value that hosts were just handed. Only they can compare."""
+        again = {host: {**part, "before": version} for host, part in parts.items()}
+        answers = await each(again, lambda host: self._questions.try_ask(host, "keep_secret", again[host]))
+        return _agreed(answer["same"] for answer in answers.values() if answer is not None)
 
     def _commitment(self, key: str, version: str | None) -> str | None:
         known = self._view.state().secrets.get(key)
@@ -162,3 +186,8 @@ class Couriers:
             return False
         _log.info("host %s got secret %s from %s", errand.host, errand.secret, errand.giver)
         return True
+
+
+def _agreed(same: Iterable[bool | None]) -> bool:
+    """Whether a host has found two values the same, and none has not."""
+    return set(same) - {None} == {True}

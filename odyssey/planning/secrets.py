@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from odyssey.model.faults import fault, network_path
 from odyssey.model.holdings import secret_key
 from odyssey.model.platform import Network, Platform
-from odyssey.model.secrets import CLUSTER
+from odyssey.model.secrets import CLUSTER, Secret
 from odyssey.model.snapshot import Snapshot
 from schemas import Fault
 
@@ -86,9 +86,23 @@ def receivers(snapshot: Snapshot, key: str, holders: Collection[str]) -> frozens
 
 
 def versions(snapshot: Snapshot, network: Network) -> dict[str, str]:
-    """The newest versions of a network's secrets, of those that somebody has set."""
+    """The versions that give a network the newest values of its secrets, of those that somebody has set."""
     found = {name: snapshot.secrets.get(secret_key(network.platform, name)) for name in sorted(network.secret_names)}
-    return {name: secret.version for name, secret in found.items() if secret is not None and not secret.removed}
+    there = {name: secret for name, secret in found.items() if secret is not None and not secret.removed}
+    return {name: version_for(snapshot, network.key, name, secret) for name, secret in there.items()}
+
+
+def version_for(snapshot: Snapshot, key: str, name: str, secret: Secret) -> str:
+    """A network that has the newest value under an earlier version keeps that: another would replace its nodes."""
+    fitting = (one for one in in_use(snapshot, key, name) if one in (secret.version, *secret.equals))
+    return next(fitting, secret.version)
+
+
+def in_use(snapshot: Snapshot, key: str, name: str) -> list[str]:
+    """The versions of a secret that a network is to have, and has served with."""
+    rollout = snapshot.rollout(key)
+    revisions = (snapshot.revision(key, number) for number in (rollout.wanted, rollout.safe))
+    return [one.secrets[name] for one in revisions if one is not None and name in one.secrets]
 
 
 def unset_faults(snapshot: Snapshot, platform: Platform, counts: Mapping[str, int]) -> Iterator[Fault]:

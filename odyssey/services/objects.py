@@ -404,6 +404,7 @@ class Secret(ServiceClass):
     name: str
     version: str
     commitment: str | None
+    equals: list[str] | None
 
     @property
     def key(self) -> str:
@@ -413,7 +414,7 @@ class Secret(ServiceClass):
     @service("setSecret")
     def set(self, _: Snapshot) -> SecretGoal:
         """The secret gets `version`, which some host has already, and so do the nodes that need it."""
-        return SecretGoal(self.key, self.version, self.commitment)
+        return SecretGoal(self.key, self.version, self.commitment, tuple(self.equals or ()))
 
     @service("removeSecret")
     def remove(self, snapshot: Snapshot) -> NoSecretGoal:

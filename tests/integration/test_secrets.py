@@ -17,10 +17,11 @@ import pytest
 
 from agents.vault import METHODS, SecretError, Vault
 from rdmp.enrolment import pki_files
-from rdmp.participant import Effect, Transaction
+from rdmp.participant import Effect, Refused, Transaction
 from rdmp.rpc import RpcError
 from tests.integration.orchestra import HOSTS, INVENTORY, PLATFORM, Orchestra, Recorder
 from tests.integration.test_orchestrator_roles import somebody
+from tests.unit.planning.worlds import network, platform
 from tests.waiting import until
 
 KEY = "shop/db-password"
@@ -40,6 +41,8 @@ class Keeper(Recorder):
         for node in (tx.operation["prepare"] or {}).get("start", ()):
             for name, version in node.get("secretVersions", {}).items():
                 self.given[node["node"]] = self.vault.value(f"{node['platform']}/{name}", version)
+                if self.given[node["node"]] == b"wrong":
+                    raise Refused("exit code 1")
         return await super().prepare(tx)
 
     async def call(self, method: str, params: Json, progress: Any) -> Json:
@@ -93,8 +96,8 @@ class World:
 
     async def apply(self) -> None:
         document = copy.deepcopy(PLATFORM)
-        for network in document["networks"].values():
-            network["update"] = {"soak": 0}
+        for one in document["networks"].values():
+            one["update"] = {"soak": 0}
         answer = await self.orchestra.serve("addPlatform", "apply", {"document": document})
         assert answer["state"] == "done", answer
 
@@ -136,6 +139,20 @@ async def test_a_new_value_replaces_the_nodes_and_reaches_hosts_that_were_away(w
     await until(lambda: world.values()[away] == SECOND.encode(), "the host that was away has the new value")
     assert f"{away} will get it when back" in await setting
     assert set(world.given().values()) >= {SECOND.encode()}
+
+
+async def test_a_value_that_is_set_back_replaces_no_node_that_has_it(world: World) -> None:
+    await world.ctl("secret", "set", KEY, value=FIRST)
+    db = network(1, stateful={"volume": "/a"}, secrets={"db-password": "/pw"}, update={"soak": 0}, drain={"timeout": 0})
+    document = {"document": platform({"db": db | {"image": PLATFORM["networks"]["db"]["image"]}})}
+    await world.orchestra.serve("addPlatform", "apply", document)
+    await world.ctl("secret", "set", KEY, value="wrong", code=4)
+    for host in HOSTS:
+        world.orchestra.members[host].given.clear()
+    await world.ctl("secret", "set", KEY, value=FIRST)
+    assert "nothing to change" in await world.ctl("secret", "set", KEY, value=FIRST)
+    assert (await world.orchestra.serve("addPlatform", "again", document))["state"] == "done"
+    assert not world.given()
 
 
 async def test_a_secret_goes_only_when_nobody_names_it_and_then_from_all_hosts(world: World) -> None:

@@ -14,7 +14,7 @@ from odyssey.planning.builder import Builder
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.operations import ADD, Draft, listed
 from odyssey.planning.revise import renew
-from odyssey.planning.secrets import Use, uses
+from odyssey.planning.secrets import Use, uses, version_for
 from odyssey.planning.steps import PlanRefused, WatchStep
 from schemas import Fault
 
@@ -25,12 +25,13 @@ _PATH = "$.data[0].System.Secret"
 
 @dataclass(frozen=True)
 class SecretGoal(Goal):
-    """A secret (``shop/db-password``) has this version, and so have the nodes of all networks that name it."""
+    """A secret (``shop/db-password``) has this version, and the nodes that name it this or one that it `equals`."""
 
     kind = "secret"
     secret: str
     version: str
     commitment: str | None = None
+    equals: tuple[str, ...] = ()
 
     def plan(self, builder: Builder) -> Iterable[str]:
         platform, _, name = self.secret.partition("/")
@@ -42,13 +43,16 @@ class SecretGoal(Goal):
         networks = sorted(key for key in (use.networks if use is not None else ()) if key in now.networks)
         draft = Draft(f"set secret {self.secret}", ADD)
         known = now.secrets.get(self.secret)
+        after = self._after(known, use or Use())
         if known is None or known.removed or known.version != self.version:
-            draft.change(secret_document(self.secret), self._after(known, use or Use()).document())
+            draft.change(secret_document(self.secret), after.document())
             draft.event("secret.changed", platform=platform, secret=name, version=self.version)
+        elif known.equals != self.equals:
+            draft.change(secret_document(self.secret), replace(known, equals=self.equals).document())
         faults: list[Fault] = []
         for key in networks:
             try:
-                renew(builder, draft, key, name, self.version)
+                renew(builder, draft, key, name, version_for(now, key, name, after))
             except PlanRefused as refused:
                 faults += refused.faults
         if faults:
@@ -65,7 +69,7 @@ class SecretGoal(Goal):
         before = known.commitments if known is not None else {}
         kept = {version: one for version, one in before.items() if version in {self.version, *use.versions}}
         new = {self.version: self.commitment} if self.commitment is not None else {}
-        return Secret(self.version, commitments=new | kept)
+        return Secret(self.version, commitments=new | kept, equals=self.equals)
 
 
 @dataclass(frozen=True)
