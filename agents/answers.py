@@ -20,6 +20,7 @@ from agents.metrics.sampler import Sampler
 from agents.spec import NodeSpec
 from agents.table import NodeTable
 from agents.turns import Turns
+from agents.uses import Uses
 from agents.vault import METHODS, SecretError, Vault
 from rdmp.checkup import unreached
 from rdmp.frames import FrameError, parse
@@ -37,10 +38,10 @@ class Answers:
     """The methods of `schemas/agent-methods.schema.json`."""
 
     def __init__(
-        self, driver: HostDriver, table: NodeTable, host: str, used: Mapping[str, str], parallel: int, vault: Vault,
+        self, driver: HostDriver, table: NodeTable, host: str, uses: Uses, parallel: int, vault: Vault,
         images: Images | None, copies: Copies | None, sampler: Sampler, dials: Dials,
     ) -> None:  # fmt: skip
-        """`used` tells when volumes were used last; at most `parallel` commands run in containers at once."""
+        """At most `parallel` commands run in containers at once."""
         self.briefs = Briefs(driver)
         self.ended: set[str] = set()  # nodes whose program had ended when the engine was last asked
         self._images = images
@@ -51,7 +52,7 @@ class Answers:
         self._driver = driver
         self._table = table
         self._host = host
-        self._used = used
+        self._uses = uses
         self._commands = Turns(parallel)
         self._counting: set[str] = set()  # nodes that have not answered the last question for their counts
 
@@ -76,8 +77,8 @@ class Answers:
                     return {"text": await self._driver.logs(params["node"], params.get("tail", 20))}
                 case "nodes" | "nics":
                     return {method: await {"nodes": self.nodes, "nics": self._driver.nics}[method]()}
-                case "health" | "features":
-                    return self._healths() if method == "health" else {"returning": True}
+                case "health" | "returning":
+                    return self._healths() if method == "health" else self._expect_back(**params)
                 case "brief":
                     return self.briefs.take(params["nodes"])
                 case "load" | "usage":
@@ -90,6 +91,10 @@ class Answers:
         except NodeError as error:
             raise RpcError("failed", f"host {self._host}: {error.reason}") from error
         raise NotImplementedError(method)
+
+    def _expect_back(self, tx: str, nodes: list[str]) -> Json:
+        self._uses.returning |= dict.fromkeys(nodes, tx)
+        return {}
 
     async def _ask_vault(self, method: str, params: Json) -> Json:
         try:
@@ -172,7 +177,7 @@ class Answers:
         """Tell of each volume whose it is, its size in bytes, and who has it or when a node had it last."""
         users, sizes = await self._driver.volume_users(), await self._driver.volume_sizes()
         return {
-            name: {**asdict(facts), "size": sizes.get(name), "user": users.get(name), "used": self._used.get(name)}
+            name: {**asdict(facts), "size": sizes.get(name), "user": users.get(name), "used": self._uses.last.get(name)}
             for name, facts in (await self._driver.volumes()).items()
         }
 

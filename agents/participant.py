@@ -8,7 +8,6 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
 from typing import Any
 
 from agents.aborts import Aborts
@@ -29,6 +28,7 @@ from agents.stops import Stops
 from agents.streams import Streams
 from agents.table import NODE_PREFIX, REVISION_KEY, NodeTable, Seen
 from agents.turns import Turns
+from agents.uses import Uses
 from agents.vault import Vault
 from agents.verdicts import is_expected, refusal, unobserved
 from agents.watch import HealthWatch
@@ -40,7 +40,6 @@ Json = Mapping[str, Any]
 NAME_WAIT = 10.0  # seconds that a node waits until an aborted transaction has let go of its name
 NAME_POLL = 0.1
 PREFER_KEY = "agent/prefer"  # state document: the NICs that nodes leave alone
-VOLUME_PREFIX = "volume/"  # state documents: when a committed node that has gone used it last, or it moved here
 LEFT_PREFIX = "left/"  # state documents: where the volumes of a node have moved, for a restored store
 LOG_LINES = 20  # of a node that does not start, in the refusal
 
@@ -75,7 +74,7 @@ class AgentParticipant(Participant):
         self._aborted = Aborts({})
         self._stops = Stops({})
         self._avoided: tuple[str, ...] = ()
-        self._used: dict[str, str] = {}
+        self._uses = Uses()
         self._starts = Turns(self._limits.parallel_starts, long=True)
         self._keeps = asyncio.Semaphore(self._limits.parallel_starts)  # a node that is ready waits for no start
         self._commands = Turns(self._limits.parallel_commands)
@@ -91,7 +90,7 @@ class AgentParticipant(Participant):
         )
         self.sampler = Sampler(driver, self._table, sources, endpoints)
         self._answers = Answers(
-            driver, self._table, host, self._used, self._limits.parallel_commands, vault, images, copies, self.sampler,
+            driver, self._table, host, self._uses, self._limits.parallel_commands, vault, images, copies, self.sampler,
             self.dials,
         )  # fmt: skip
         self._streams = Streams(driver.inside, host)
@@ -106,9 +105,7 @@ class AgentParticipant(Participant):
     async def restore(self, state: Mapping[str, Json], in_doubt: Sequence[Transaction]) -> None:
         self._table.load(state)
         self._stops, self._aborted = Stops(state), Aborts(state)
-        for key, document in state.items():
-            if key.startswith(VOLUME_PREFIX):
-                self._used[key.removeprefix(VOLUME_PREFIX)] = document["used"]
+        self._uses.load(state)
         for tx in in_doubt:
             if tx.stage == "stop":  # it has begun: nobody brings back what is already gone until it is repeated
                 self._table.stopping(Operation.parse(tx.operation).stop)
@@ -150,7 +147,7 @@ class AgentParticipant(Participant):
             raise self._unfit(error.reason) from error
         await self._require_healthy(operation.promoted)
         if not operation.start:
-            return Effect()
+            return Effect(state=self._uses.voted(tx.id))
         forgotten = self._stops.forget(operation.started, tx.id)
         forgotten |= self._aborted.forget(tx.id)  # of a forgotten call: its late traces look like the new nodes
         return Effect(detail={"nodes": await self._start_all(operation, tx.id)}, state=forgotten)
@@ -288,15 +285,7 @@ class AgentParticipant(Participant):
         )
         if operation.left is not None:
             done = [*done, _Done({LEFT_PREFIX + operation.left["node"]: operation.left})]
-        return _effect([*done, _Done(self._note_use({one: whose.get(one) for one in operation.adopt}, tx.seq))])
-
-    def _note_use(self, volumes: Mapping[str, str | None], seq: int, **more: str) -> dict[str, Json | None]:
-        """By this a restored store tells a volume from its old copy, and by its platform from a namesake."""
-        self._used |= dict.fromkeys(volumes, datetime.now(UTC).isoformat(timespec="seconds"))
-        return {
-            VOLUME_PREFIX + volume: {"used": self._used[volume], "seq": seq, "platform": platform, **more}
-            for volume, platform in volumes.items()
-        }
+        return _effect([*done, _Done(self._uses.note({one: whose.get(one) for one in operation.adopt}, tx.seq))])
 
     async def _admit_node(self, name: str, spec: NodeSpec | None, operation: Operation, tx: Transaction) -> _Done:
         async with self._table.locked(name):
@@ -370,27 +359,23 @@ class AgentParticipant(Participant):
         for spec in tasks.values():  # it has ended, and only its log is kept
             await self._discard(spec, tx.id)
         self._table.stopping(standing := [name for name in operation.stop if name not in tasks])
-        stopped = await asyncio.gather(*(self._stop_node(name, operation, tx.seq) for name in standing))
+        stopped = await asyncio.gather(*(self._stop_node(name, tx) for name in standing))
         return _effect([*stopped, _Done(self._stops.succeeded(tasks.values(), tx.seq))])
 
-    async def _stop_node(self, name: str, operation: Operation, seq: int) -> _Done:
+    async def _stop_node(self, name: str, tx: Transaction) -> _Done:
         async with self._table.locked(name):
             node = self._table.committed(name)
             silent = await self._topologies.leave(node.spec) if node is not None and is_expected(node) else None
             stopped = await self._driver.stop(name, node.spec.stop_grace if node is not None else None)
             self._table.forget(name)
-        kept = [*stopped.volumes, *(one.name for one in (node.spec.volumes if node is not None else ()) if one.shared)]
-        whose = dict.fromkeys(kept, node.spec.platform if node is not None else None)
-        returns = {"returning": name} if name in operation.returning else {}
-        # Its start counts: a host that was lost or put back stops a node long after the next one has run elsewhere.
-        used = self._note_use(whose, seq if node is None or node.seq is None else node.seq, **returns)
+        used = self._uses.stopped(name, node, stopped.volumes, tx.id, tx.seq)
         told = [silent] if silent is not None else []
         told += [f"node {name} was killed: {stopped.violence}"] if stopped.violence else []
         if stopped.unasked:
             self._announce("node.unasked", {"node": name, "host": self._host, "reason": stopped.violence}, node)
         if stopped.killed is not None:
             self._announce("node.killed", {"node": name, "host": self._host, "stopGrace": stopped.killed}, node)
-        noted = self._stops.note(name, node.tx, seq) if node is not None else {}
+        noted = self._stops.note(name, node.tx, tx.seq) if node is not None else {}
         return _Done({NODE_PREFIX + name: None, **used, **noted}, "; ".join(told) or None)
 
     async def _erase(self, volume: str) -> _Done:
@@ -400,8 +385,7 @@ class AgentParticipant(Participant):
             raise  # it is repeated until it is done
         except NodeError as error:
             return _Done(degraded=error.reason)
-        self._used.pop(volume, None)
-        return _Done({VOLUME_PREFIX + volume: None})
+        return _Done(self._uses.erased(volume))
 
     async def abort(self, tx: Transaction) -> Effect:
         try:
@@ -450,7 +434,7 @@ class AgentParticipant(Participant):
                 await self._topologies.leave(spec)
             self._table.forget(spec.node)
             self._answers.briefs.forget(spec.node, tx)
-            return await self._driver.discard(spec, tx, self._used.keys())
+            return await self._driver.discard(spec, tx, self._uses.last.keys())
 
     # Questions
 

@@ -291,7 +291,6 @@ class Operation:
     """What one transaction asks of this agent; `avoid` is None where it says nothing of the host's NICs.
 
     `erase` are the volumes that go with their data, `adopt` the copies that are finished, `left` a move from here.
-    `returning` are those of `stop` that are to start again on their volumes.
     """
 
     start: tuple[NodeSpec, ...] = ()
@@ -302,7 +301,6 @@ class Operation:
     erase: tuple[str, ...] = ()
     adopt: tuple[str, ...] = ()
     left: Mapping[str, Any] | None = None
-    returning: tuple[str, ...] = ()
 
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Operation:
@@ -321,7 +319,6 @@ class Operation:
             erase=tuple((stages.get("erase") or {}).get("volumes", ())),
             adopt=tuple(admit.get("volumes", ())),
             left=admit.get("left"),
-            returning=tuple((stages.get("stop") or {}).get("returning", ())),
         )
 
     @property

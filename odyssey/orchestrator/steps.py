@@ -16,7 +16,7 @@ from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.naming import Naming
 from odyssey.orchestrator.questions import Questions
-from odyssey.orchestrator.volumes import copy_volumes, understood
+from odyssey.orchestrator.volumes import copy_volumes, tell_returning
 from odyssey.planning.participants import PARTICIPANTS
 from odyssey.planning.steps import CopyStep, DrainStep, FetchStep, LingerStep, QuietStep, TransactionStep
 from rdmp.hub import Hub
@@ -71,7 +71,8 @@ class StepRunner:
         self, tx_id: str, number: int, step: TransactionStep, progress: Progress, own: bool = False
     ) -> Outcome:
         """Run one transaction to its end. Each controller that is in step takes the part of `controller`."""
-        step = self._naming.in_or_out(await understood(self._questions, step))
+        await tell_returning(self._questions, tx_id, step)
+        step = self._naming.in_or_out(step)
         record = TxRecord(
             id=tx_id, seq=0, epoch=self._hub.epoch, revision=0, state="preparing", participants=step.participants,
             stages=step.stages, changes=step.changes, events=step.events, objects=step.objects,

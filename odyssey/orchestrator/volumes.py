@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from typing import Any
 
 from odyssey.model.holdings import Holdings
@@ -22,16 +21,10 @@ COPY_SECONDS = 86_400.0
 Told = Callable[[Mapping[str, Any]], None]
 
 
-async def understood(questions: Questions, step: TransactionStep) -> TransactionStep:
-    """The step, which tells who returns only to agents that say they note it: one of 0.1.1 would refuse the stop."""
-    parts = dict(step.participants)
-    told = (host for host, part in parts.items() if "returning" in part["stages"].get("stop", {}))
-    for host, knows in (await each(told, lambda host: questions.try_ask(host, "features", {}))).items():
-        if not (knows or {}).get("returning"):
-            stages = parts[host]["stages"]
-            parts[host] = {**parts[host], "stages": {**stages, "stop": {"nodes": stages["stop"]["nodes"]}}}
-            step = replace(step, participants=parts)
-    return step
+async def tell_returning(questions: Questions, tx: str, step: TransactionStep) -> None:
+    """Tell agents who returns, apart from their operations: one of 0.1.1 may have to finish those."""
+    nodes = step.returning
+    await each(nodes, lambda host: questions.try_ask(host, "returning", {"tx": tx, "nodes": nodes[host]}))
 
 
 async def copy_volumes(

@@ -48,6 +48,7 @@ class Draft:
         self._nodes: list[str] = []
         self._grace = self._checks = 0.0
         self._passing: dict[str, Document] = {}
+        self._returning: dict[str, list[str]] = {}
 
     def change(self, key: str, document: Document | None) -> None:
         """Set a state document with the decision; None deletes it."""
@@ -110,7 +111,7 @@ class Draft:
         self.wait(grace or 0)
         self._agents[host].setdefault("stop", {"nodes": []})["nodes"].append(node)
         if returns:
-            self._agents[host]["stop"].setdefault("returning", []).append(node)
+            self._returning.setdefault(host, []).append(node)
 
     def erase(self, host: str, volume: str) -> None:
         """Let an agent remove a volume with its data."""
@@ -161,6 +162,7 @@ class Draft:
             nodes=tuple(self._nodes),
             grace=self._grace,
             passing=self._passing,
+            returning=self._returning,
         )
 
     def _controller_operation(self) -> dict[str, Any]:

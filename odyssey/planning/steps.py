@@ -50,7 +50,8 @@ class TransactionStep:
 
     `nodes` are the nodes that it changes, `objects` what nothing else may touch until it is finished, and `deadline`
     the seconds that prepare may take. A stage may take `grace` seconds more than any other, because programs end in it.
-    `passing` are the documents of nodes that exist only while it is in work.
+    `passing` are the documents of nodes that exist only while it is in work. `returning` are, by host, the nodes that
+    it stops in order to start them again on their volumes.
     """
 
     title: str
@@ -63,6 +64,7 @@ class TransactionStep:
     nodes: tuple[str, ...]
     grace: float = 0.0
     passing: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    returning: Mapping[str, list[str]] = field(default_factory=dict)
 
     def stamped(self, tx: str, by: str, at: str) -> TransactionStep:
         """The step with what only whoever carries it out knows, in the documents that keep it.

@@ -61,8 +61,8 @@ class Member:
             name: note.get("platform") for name, note in last.items()
             if note.get("returning") == name and note.get("seq", 0) > left.get(name, -1)
         }  # fmt: skip
-        stops = (entry.operation["stages"].get("stop", {}) for entry in self.in_doubt)
-        return noted | dict.fromkeys(name for one in stops for name in one.get("returning", ()))
+        doubted, stops = {entry.id for entry in self.in_doubt}, below(self.documents, "returning/")
+        return noted | dict.fromkeys(name for name, stop in stops.items() if stop["tx"] in doubted)
 
     def after(self, decided: Container[Tx]) -> Member:
         """The same with its documents as they are once these transactions are carried out."""

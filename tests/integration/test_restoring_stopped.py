@@ -3,13 +3,9 @@
 
 from __future__ import annotations
 
-from unittest.mock import AsyncMock
-
 import pytest
 
 from agents.driver import VolumeFacts
-from odyssey.orchestrator.volumes import understood
-from odyssey.planning.operations import RETIRE, Draft
 from tests.integration import test_restoring
 from tests.unit.planning.worlds import network, platform
 
@@ -31,10 +27,3 @@ async def test_only_a_node_that_was_removed_lowers_the_count(cluster: test_resto
     assert not cluster.running()
     await cluster.back()
     assert ("count 1 -> 0" in str(await cluster.ask("store.compare"))) is removed
-
-
-async def test_an_agent_of_the_release_before_is_not_told() -> None:
-    draft = Draft("retire", RETIRE)
-    draft.stop("h1", "shop-db-1", None, returns=True)
-    step = await understood(AsyncMock(try_ask=AsyncMock(return_value=None)), draft.finish(1))
-    assert step.participants["h1"] == {"prepare": None, "stages": {"stop": {"nodes": ["shop-db-1"]}}}

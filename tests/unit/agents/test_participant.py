@@ -379,7 +379,7 @@ async def test_calls(stage: Stage) -> None:
         with pytest.raises(RpcError) as caught:
             await call(method, params, ignore)
         assert caught.value.faults[0].path == path
-    unknown = "there is no method exec; known are brief, check, checkup, connections, features, forget_secret"
+    unknown = "there is no method exec; known are brief, check, checkup, connections, forget_secret"
     with pytest.raises(RpcError, match=unknown):
         await call("exec", {}, ignore)
 

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from agents.driver import VolumeFacts
@@ -63,3 +65,17 @@ async def test_a_late_stop_does_not_make_an_old_copy_the_newest(lacking: str, se
     await back.commit(back.tx("t2", operation(stop={"nodes": ["shop-app-3"]})), "stop")
     noted = back.state["volume/shop-app-3-data"]
     assert noted is not None and noted["seq"] == seq
+
+
+@pytest.mark.parametrize("stopper", ["t2", "another"])
+async def test_the_word_that_a_node_returns_outlives_the_agent_and_counts_for_one_stop(stopper: str) -> None:
+    stage, stop = Stage(FakeDriver()), operation(stop={"nodes": ["shop-app-3"]})
+    stage.driver.standing_volumes["shop-app-3-data"] = VolumeFacts("shop-app-3", "shop/app", "/data")
+    await stage.add("t1")
+    await stage.participant.call("returning", {"tx": "t2", "nodes": ["shop-app-3"]}, AsyncMock())
+    stage.state |= (await stage.participant.prepare(stage.tx("t2", stop))).state
+    again = Stage(stage.driver)
+    await again.participant.restore({key: one for key, one in stage.state.items() if one}, ())
+    await again.commit(again.tx(stopper, stop), "stop")
+    assert ("returning" in (again.state["volume/shop-app-3-data"] or {})) is (stopper == "t2")
+    assert again.state["returning/shop-app-3"] is None

@@ -172,5 +172,5 @@ class SlowCluster(Cluster):
         removed = goal.nodes if isinstance(goal, EnsureAbsent) else ()
         self.disks.follow(before, state, removed, own=isinstance(goal, MoveGoal))
         for host, part in step.participants.items():
-            for name in (stop := part["stages"].get("stop", {})).get("nodes", ()):
-                self.disks.stop(host, name, returns=name in stop.get("returning", ()))
+            for name in part["stages"].get("stop", {}).get("nodes", ()):
+                self.disks.stop(host, name, returns=name in step.returning.get(host, ()))

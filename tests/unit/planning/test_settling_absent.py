@@ -52,8 +52,8 @@ def test_so_it_does_while_its_agent_stops_it() -> None:
     old = (world := second_alone()).state
     world.reach(HostGoal("h2", "draining", "", True))
     Cluster(world).go(3)
-    heard, stop = members(world), {"prepare": None, "stages": {"stop": {"nodes": [NODE], "returning": [NODE]}}}
-    heard["h2"] = replace(heard["h2"], entries=[Entry("t.1", 9, 1, Phase.PREPARED, stop)])
+    heard, stop = members(world), {"prepare": None, "stages": {"stop": {"nodes": [NODE]}}}
+    heard["h2"] = Member({f"returning/{NODE}": {"tx": "t.1"}}, [Entry("t.1", 9, 1, Phase.PREPARED, stop)])
     assert settled(old, heard)[0].networks["shop/db"].awaits(NODE)
 
 
@@ -63,7 +63,8 @@ def test_its_agent_is_told_so_by_a_way_back_that_finds_it_draining() -> None:
     back = goal.undone(old)
     assert back is not None
     stop = next(step for step in world.reach(back).steps if isinstance(step, TransactionStep))
-    assert stop.participants["h2"]["stages"]["stop"] == {"nodes": [NODE], "returning": [NODE]}
+    assert stop.participants["h2"]["stages"]["stop"] == {"nodes": [NODE]}, "0.1.1 reads no other field"
+    assert stop.returning == {"h2": [NODE]}
 
 
 def test_neither_an_old_copy_nor_an_agent_alone_has_a_node_started() -> None:

@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What an agent notes of the use of volumes. A restored store learns from it what has become of the data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
+from typing import Any
+
+from agents.spec import Committed
+
+Json = Mapping[str, Any]
+Changes = dict[str, Json | None]
+VOLUME_PREFIX = "volume/"  # state documents: when a committed node that has gone used it last, or it moved here
+RETURNING_PREFIX = "returning/"  # state documents: the transaction that stops a node in order to start it again
+
+
+class Uses:
+    """Its methods return the changes of the journal's state."""
+
+    def __init__(self) -> None:
+        self.last: dict[str, str] = {}
+        """When each volume was used last (RFC 3339)."""
+        self.returning: dict[str, str] = {}
+        """By node, as its document. No operation tells it: 0.1.1 does not start with such a one in its journal."""
+
+    def load(self, state: Mapping[str, Json]) -> None:
+        """Take the documents of the journal."""
+        for key, document in state.items():
+            if key.startswith(VOLUME_PREFIX):
+                self.last[key.removeprefix(VOLUME_PREFIX)] = document["used"]
+            elif key.startswith(RETURNING_PREFIX):
+                self.returning[key.removeprefix(RETURNING_PREFIX)] = document["tx"]
+
+    def voted(self, tx: str) -> Changes:
+        """Keep with the vote who is to return: the stop may come after a restart."""
+        return {RETURNING_PREFIX + name: {"tx": tx} for name, one in self.returning.items() if one == tx}
+
+    def note(self, volumes: Mapping[str, str | None], seq: int, **more: Any) -> Changes:
+        """By this a restored store tells a volume from its old copy, and by its platform from a namesake."""
+        self.last |= dict.fromkeys(volumes, datetime.now(UTC).isoformat(timespec="seconds"))
+        return {
+            VOLUME_PREFIX + volume: {"used": self.last[volume], "seq": seq, "platform": platform, **more}
+            for volume, platform in volumes.items()
+        }
+
+    def stopped(self, name: str, node: Committed | None, volumes: Iterable[str], tx: str, seq: int) -> Changes:
+        """Note that a transaction has stopped a node, and left these volumes of its own."""
+        kept = [*volumes, *(one.name for one in (node.spec.volumes if node is not None else ()) if one.shared)]
+        whose = dict.fromkeys(kept, node.spec.platform if node is not None else None)
+        told = self.returning.get(name)  # it stays: a stage may be repeated
+        returns = {"returning": name} if told == tx else {}
+        # Its start counts: a host that was lost or put back stops a node long after the next one has run elsewhere.
+        seq = seq if node is None or node.seq is None else node.seq
+        changes = self.note(whose, seq, **returns)
+        return changes if told is None else {**changes, RETURNING_PREFIX + name: None}
+
+    def erased(self, volume: str) -> Changes:
+        """Forget a volume."""
+        self.last.pop(volume, None)
+        return {VOLUME_PREFIX + volume: None}
