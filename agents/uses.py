@@ -53,6 +53,9 @@ class Uses:
         # Its start counts: a host that was lost or put back stops a node long after the next one has run elsewhere.
         seq = seq if node is None or node.seq is None else node.seq
         changes = self.note(whose, seq, **returns)
+        if node is not None:  # with one volume only, for it may be large
+            first = [one.name for one in node.spec.volumes if one.name in whose and not one.read_only][:1]
+            changes |= self.note(dict.fromkeys(first, node.spec.platform), seq, spec=node.spec.document, **returns)
         return changes if told is None else {**changes, RETURNING_PREFIX + name: None}
 
     def erased(self, volume: str) -> Changes:

@@ -12,8 +12,10 @@ from odyssey.deciding.needs import HELD, due_tasks, ends_on_trial, held_back, st
 from odyssey.deciding.outlook import Outlook
 from odyssey.model.container_rules import container_faults
 from odyssey.model.platform import Network
-from odyssey.model.revisions import BAD, CANARY, DONE, FAILED, GOOD, PAUSED, RUNNING, UNDOING, Rollout
+from odyssey.model.revisions import BAD, CANARY, DONE, FAILED, GOOD, ON_DATA, PAUSED, RUNNING, UNDOING, Rollout
 from odyssey.model.state import ADMITTED, NodeState
+from odyssey.planning.operations import listed
+from odyssey.planning.touched import converted
 
 FAILURES = 2
 """Nodes of a revision that fail before it is given up; one alone may have met a bad host."""
@@ -51,12 +53,20 @@ def turn(outlook: Outlook, network: Network, members: Sequence[Member]) -> Turn 
     if (same := _unprepared(outlook, network, rollout)) is not None:
         return same
     if (why := _failed(outlook, network, rollout)) is not None:
-        if network.update.undoes and rollout.before != rollout.to:
-            return Turn(UNDOING, why, revision=rollout.to, outcome=BAD)
-        return Turn(PAUSED, why, rollout.judged)
+        return _back(outlook, network, Turn(UNDOING, why, revision=rollout.to, outcome=BAD))
     if rollout.state == CANARY:
         return _judged(outlook, network, rollout, admitted)
     return Turn(DONE, revision=rollout.to, outcome=GOOD) if there else None
+
+
+def _back(outlook: Outlook, network: Network, undo: Turn) -> Turn:
+    """The `undo` of an update that has failed, or a pause where a person has to decide: there each keeps its image."""
+    key, rollout = network.key, outlook.state.rollout(network.key)
+    if not network.update.undoes or rollout.before == rollout.to:
+        return Turn(PAUSED, undo.reason, rollout.judged)
+    if not network.update.over_data and (names := converted(outlook.state, key, rollout.before, outlook.failed(key))):
+        return Turn(PAUSED, f"{ON_DATA} of {listed(names)}, and an undo may harm that; {undo.reason}", rollout.judged)
+    return undo
 
 
 def _first_start(outlook: Outlook, network: Network, rollout: Rollout) -> Turn | None:
@@ -94,8 +104,8 @@ def _unprepared(outlook: Outlook, network: Network, rollout: Rollout) -> Turn | 
         tasks = [state.undone_tasks(key, number) for number in same]
         if tasks and all(tasks) and not (other.to in same and other.state in (RUNNING, CANARY)):
             why = f"task {tasks[-1][0].name} of {key} has not succeeded for the same image"
-            undoes = other.state != PAUSED and network.update.undoes and rollout.before != rollout.to
-            return Turn(UNDOING, why) if undoes else Turn(PAUSED, why, rollout.judged)
+            paused = other.state == PAUSED
+            return Turn(PAUSED, why, rollout.judged) if paused else _back(outlook, network, Turn(UNDOING, why))
     return None
 
 
@@ -115,9 +125,9 @@ def _judged(outlook: Outlook, network: Network, rollout: Rollout, admitted: Sequ
         return None
     if found.good:
         return Turn(RUNNING, found.reason)
-    if found.good is None or not network.update.undoes:
+    if found.good is None:
         return Turn(PAUSED, found.reason, judged=False)
-    return Turn(UNDOING, found.reason, revision=rollout.to, outcome=BAD)
+    return _back(outlook, network, Turn(UNDOING, found.reason, revision=rollout.to, outcome=BAD))
 
 
 def _undone(outlook: Outlook, network: Network, rollout: Rollout, *, there: bool) -> Turn | None:

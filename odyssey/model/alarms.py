@@ -17,7 +17,7 @@ from odyssey.model.alarm import Alarm, Severity, worst_first
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.journal_alarms import dead_containers, is_unkept, journals
 from odyssey.model.naming import network_document, revision_document
-from odyssey.model.revisions import BY_HAND, DONE, FAILED, PAUSED, in_short, way_out
+from odyssey.model.revisions import BY_HAND, DONE, FAILED, ON_DATA, PAUSED, in_short, way_out
 from odyssey.model.sight import UNHEALTHY, Json, Sight, Silence, because, port_subject, shortened
 from odyssey.model.state import ADMITTED, DRAINING, STANDBY
 from odyssey.model.transaction_alarms import given_up, transactions
@@ -410,6 +410,7 @@ def _rollouts(sight: Sight, prefix: str = "rollout/") -> Iterator[Alarm]:
         if rollout["state"] == PAUSED:
             text = f"the rollout of {key} is paused{because(why)}"
             remedy = f"odysseyctl rollout resume {key}, or odysseyctl rollout undo {key}"
+            remedy += " if the image from before can read the data" if rollout["reason"].startswith(ON_DATA) else ""
             by_hand = rollout["reason"] == BY_HAND
             yield Alarm(Severity.MINOR if by_hand else Severity.MAJOR, f"rollout/{key}", text, remedy)
         elif rollout["state"] == FAILED:

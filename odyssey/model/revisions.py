@@ -27,6 +27,9 @@ _STACK = re.compile(
 BY_HAND = "by hand"
 """The reason of a pause that somebody asked for."""
 
+ON_DATA = "another image has run on the data"
+"""How the reason of a pause begins from which only a person may lead back."""
+
 GOOD = "good"
 BAD = "bad"
 
@@ -204,7 +207,7 @@ class Update:
 
     At most `surge` nodes more than wanted are admitted, and at most `unavailable` fewer serve. A new node counts once
     it has served for `soak` without a break. Without progress for `deadline` the rollout is undone, or paused where
-    `undoes` is False.
+    `undoes` is False. Only with `over_data` does that lead back from an image that has run on volumes.
     """
 
     surge: int = 1
@@ -213,6 +216,7 @@ class Update:
     deadline: float = 600.0
     undoes: bool = True
     canary: Canary | None = None
+    over_data: bool = False
 
     @classmethod
     def parse(cls, document: Mapping[str, Any], *, stateful: bool) -> Update:
@@ -224,7 +228,7 @@ class Update:
         return cls(
             surge, unavailable, float(document.get("soak", cls().soak)),
             float(document.get("deadline", cls().deadline)), document.get("onFailure", "undo") == "undo",
-            Canary(**canary) if canary is not None else None,
+            Canary(**canary) if canary is not None else None, document.get("onFailure") == "undo",
         )  # fmt: skip
 
 

@@ -51,7 +51,7 @@ from odyssey.planning.steps import (
 )
 from odyssey.planning.summary import closed, crowded, crowded_members, cut_off, difference, gathered, shown, unset
 from odyssey.planning.targets import Lineup, ranked
-from odyssey.planning.touched import own_revision, ran_after
+from odyssey.planning.touched import older_image_notes, own_revision, ran_after
 from odyssey.planning.user_notes import user_notes
 from odyssey.planning.volumes import not_renewed, volume_notes
 
@@ -306,6 +306,7 @@ class Builder:
             *cache_notes(self._before, self.now), *quota_notes(self._before, self.now),
             *gathered(self._before, self.now), *crowded_members(self._before, self.now, self.left_out),
             *family_notes(self._before, self.now), *user_notes(self._before, self.now),
+            *older_image_notes(self._before, self.now),
             *not_renewed(self._before, self.counts if self.options.new_volumes else ()),
         )  # fmt: skip
         steps = (*((FetchStep(tuple(self._fetches)),) if self._fetches else ()), *self._steps)

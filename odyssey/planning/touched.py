@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Which revisions have run on the volumes of a node. A program may convert its data, so only an undo leads back."""
+"""Which revisions have run on the volumes of a node. A program may convert its data, so only a person leads back."""
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterator
 
 from odyssey.model.revisions import BAD
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NetworkState
+from odyssey.planning.images import image_of
+from odyssey.planning.operations import listed
 
 
 def touched(snapshot: Snapshot, key: str, name: str, failed: Container[int] = ()) -> list[int]:
@@ -36,6 +38,37 @@ def ahead(snapshot: Snapshot, key: str, failed: Container[int] = ()) -> set[str]
     if state is None or rollout.wanted == rollout.safe:
         return set()
     return {name for name in state.returning if own_revision(snapshot, key, name, failed) == rollout.wanted}
+
+
+def same_image(snapshot: Snapshot, key: str, first: int, second: int) -> bool:
+    """Whether two revisions have one image: by its id where both know that, else by its name."""
+    one, other = snapshot.made(key, first), snapshot.made(key, second)
+    assert one is not None and other is not None
+    ids = {image_of(one, snapshot), image_of(other, snapshot)}
+    return one.image == other.image if None in ids else len(ids) == 1
+
+
+def converted(snapshot: Snapshot, key: str, back: int, failed: Container[int] = ()) -> list[str]:
+    """The nodes on whose data another image has run than that of the revision `back`, which may not read it."""
+    state, network = snapshot.networks.get(key), snapshot.network(key)
+    if state is None or network is None or not network.stateful:
+        return []
+    decided = snapshot.expecting({})  # a start that goes on is among the begun, and may be of a revision that fails
+    last = {name: own_revision(decided, key, name, failed) for name in {*snapshot.ties(key), *state.returning}}
+    last |= {node.name: node.revision for node in snapshot.nodes_of(key)}
+    return sorted(name for name, number in last.items() if not same_image(snapshot, key, number, back))
+
+
+def older_image_notes(now: Snapshot, after: Snapshot) -> Iterator[str]:
+    """Tell whoever gives data an earlier image, or allows odysseyd to."""
+    for key, rollout in after.rollouts.items() if after.rollouts is not now.rollouts else ():
+        before = now.rollout(key).wanted
+        if before == rollout.wanted or (made := after.made(key, rollout.wanted)) is None or not made.stateful:
+            continue
+        if rollout.wanted < before and (names := converted(now, key, rollout.wanted)):
+            yield f"{key} goes back to {made.image}, which may not read what a later image wrote for {listed(names)}"
+        elif made.update.over_data and rollout.moving and not same_image(after, key, rollout.safe, rollout.wanted):
+            yield f'{key} has "onFailure": "undo": then the image from before gets what {made.image} has written'
 
 
 def ran_after(now: Snapshot, after: Snapshot, state: NetworkState) -> dict[str, int]:

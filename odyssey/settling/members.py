@@ -28,13 +28,17 @@ class Unsettled(Exception):
 
 @dataclass(frozen=True)
 class Member:
-    """The journal of a participant; `secrets` are the versions that a host has."""
+    """The journal of a participant; `secrets` are the versions that a host has.
+
+    `ending` are the documents of nodes that it is known to be stopping.
+    """
 
     documents: Documents = field(default_factory=dict)
     entries: Sequence[Entry] = ()
     epoch: int = 0
     secrets: Mapping[str, Sequence[str]] = field(default_factory=dict)
     revoked: Sequence[Json] = ()
+    ending: Sequence[Json] = ()
 
     @property
     def seq(self) -> int:
@@ -72,7 +76,8 @@ class Member:
                 for stage in STAGES:
                     if stage in entry.operation["stages"] and stage not in entry.done:
                         fold(documents, _effect(entry, stage))
-        return replace(self, documents=documents)
+        ending = [held for key, held in self.documents.items() if key.startswith("node/") and key not in documents]
+        return replace(self, documents=documents, ending=ending)
 
 
 def below(documents: Documents, prefix: str) -> dict[str, Json]:
@@ -96,7 +101,8 @@ def _effect(entry: Entry, stage: str) -> Mapping[str, Json | None]:
     if stage == "admit":
         phases = dict.fromkeys(work.get("nodes", ()), "admitted") | dict.fromkeys(work.get("standby", ()), "standby")
         specs = (spec for spec in started(entry) if spec["node"] in phases)
-        return {f"node/{one['node']}": {"spec": one, "phase": phases[one["node"]], "tx": entry.id} for one in specs}
+        by = {"tx": entry.id, "seq": entry.seq}
+        return {f"node/{one['node']}": {"spec": one, "phase": phases[one["node"]], **by} for one in specs}
     if stage == "stop":
         return {f"node/{name}": None for name in work["nodes"]}
     return {"agent/prefer": work} if stage == "prefer" else {}

@@ -21,7 +21,7 @@ from odyssey.model.hosts import Fenced
 from odyssey.model.machines import Machine, PoolState
 from odyssey.model.namesakes import remembered
 from odyssey.model.platform import SCALE
-from odyssey.model.revisions import PAUSED, TEMPLATE, Revision, template_of
+from odyssey.model.revisions import TEMPLATE, Revision, template_of
 from odyssey.model.roster import Roster
 from odyssey.model.secrets import Secret, number
 from odyssey.model.snapshot import Snapshot
@@ -29,9 +29,9 @@ from odyssey.model.state import ADMITTED, DRAINING, STANDBY, NetworkState, NodeS
 from odyssey.planning.balance import balanced
 from odyssey.planning.builder import returning
 from odyssey.planning.documents import binding, whole_intent
-from odyssey.settling import absent, addresses, fabric, tasks
+from odyssey.settling import absent, addresses, data, fabric, tasks
 from odyssey.settling.members import Documents, Json, Member, Unsettled, below
-from odyssey.settling.revisions import BY, described, first_path, has_image, is_made_from, revision_of, rollout_for
+from odyssey.settling.revisions import BY, described, first_path, is_made_from, revision_of, rollout_for
 from rdmp.records import TxRecord
 from rdmp.roles import machine_prefix
 
@@ -65,19 +65,16 @@ def settled(
     if adopt:
         work.platforms()
     work.networks()
-    work.nodes(tasks.successes(agents, records))
+    runs, succeeded = data.runs(store, agents, records), tasks.successes(agents, records)
+    work.nodes()
     work.homes(max((record.seq for record in records), default=None))
+    work.revisions(runs, succeeded)
     for key in work.state.networks:
         work.count(key)
-    work.downgrades()
+        work.notes += [*data.unknown(work.state, key, agents), *data.downgrades(work.state, key, runs.get(key, ()))]
     work.finish()
     state, notes = addresses.readdressed(work.state, agents, now)
     return state, work.notes + notes
-
-
-def _image(name: str, image_id: str | None) -> str:
-    """With its id: an image that was built or pulled again has the same name."""
-    return f"{name} ({image_id.removeprefix('sha256:')[:12]})" if image_id else name
 
 
 def _presumed(store: Snapshot, agents: Mapping[str, Member], adopt: bool) -> Documents:
@@ -240,14 +237,12 @@ class _Settling:
             changes |= {naming.network_document(key): new.document(), naming.homes_document(key): None}
         self._set(changes)
 
-    def nodes(self, ran: Container[str]) -> None:
-        """A node is there if the controller has it. What else may run is fenced. `ran` are marks of tasks."""
+    def nodes(self) -> None:
+        """A node is there if the controller has it. What else may run is fenced."""
         nodes: dict[str, NodeState] = {}
         for key in self.state.networks:
-            found = [node for bound in self._bindings.get(key, ()) if (node := self._node(key, bound, ran))]
-            self._roll(key, found)
+            found = [node for bound in self._bindings.get(key, ()) if (node := self._node(key, bound))]
             nodes |= {node.name: node for node in found}
-        self.notes += tasks.doubts(self.state, self._unproven)
         changes: dict[str, Json | None] = dict.fromkeys(map(naming.node_document, self._store.nodes))
         changes |= {naming.node_document(name): node.document() for name, node in nodes.items()}
         seen = [stray(node.host, node.document()) for node in self._store.nodes.values()]
@@ -262,7 +257,7 @@ class _Settling:
                 changes[naming.fenced_document(one.host, one.name)] = kept.document()
         self._set(changes)
 
-    def _node(self, key: str, bound: Json, ran: Container[str]) -> NodeState | None:
+    def _node(self, key: str, bound: Json) -> NodeState | None:
         name, made = bound["node"], self.state.made(key)
         assert made is not None
         held, old = self._held.get(name), self._store.nodes.get(name)
@@ -284,17 +279,33 @@ class _Settling:
         spec = held["spec"]
         if not self._has_volumes(key, spec):
             return None
-        revision = self._revision(key, spec, node.revision, ran)
         return replace(
-            node, revision=revision, image=spec["image"], image_id=spec.get("imageId"),
+            node, image=spec["image"], image_id=spec.get("imageId"),
             joined=spec["neighbours"].get("member", {}).get("joined", node.joined), tx=node.tx or held["tx"],
         )  # fmt: skip
 
-    def _revision(self, key: str, spec: Json, likely: int, ran: Container[str]) -> int:
+    def revisions(self, runs: Mapping[str, Sequence[data.Run]], ran: Container[str]) -> None:
+        """Give a revision to each node, and to what has run on data. `ran` are marks of tasks."""
+        for key in self.state.networks:
+            own = (one for one in runs.get(key, ()) if self._adopt and one.is_at_home(self.state, key))
+            # They come first and in their order, so that the later image gets the higher number.
+            written = [(one, self._revision(key, one.spec, ran)) for one in own]
+            told = (node for node in self.state.nodes_of(key) if node.name in self._held)
+            nodes = [replace(one, revision=self._revision(key, self._held[one.name]["spec"], ran)) for one in told]
+            self._set({naming.node_document(node.name): node.document() for node in nodes})
+            self._roll(key, nodes, [number for _, number in written])
+            self._set(data.remembered(self.state, key, written))
+        self.notes += tasks.doubts(self.state, self._unproven)
+        for running in self.state.nodes.values():
+            for share in made.shares.values() if (made := self.state.definition(running)) is not None else ():
+                self._set({naming.homes_document(share.key): {"homes": {share.node: running.host}}})
+
+    def _revision(self, key: str, spec: Json, ran: Container[str]) -> int:
         """The number of a node's revision, which is added if the store lacks it."""
         rollout, numbers = self.state.rollout(key), self.state.numbers(key)
         network, first = self.state.network(key), not numbers and key not in self._store.networks
         assert network is not None
+        likely = self.state.nodes[spec["node"]].revision if spec["node"] in self.state.nodes else rollout.safe
         if done := tasks.noted(self.state, key, spec, ran):
             self._set(done)
         for one in () if first else (likely, rollout.wanted, *reversed(numbers)):
@@ -310,11 +321,12 @@ class _Settling:
         self._set({naming.revision_document(key, new): revision.document()})
         return new
 
-    def _roll(self, key: str, nodes: Sequence[NodeState]) -> None:
-        """Say which revision is wanted, beside those that run."""
+    def _roll(self, key: str, nodes: Sequence[NodeState], written: Sequence[int]) -> None:
+        """Say which revision is wanted, beside those that run and those that have `written` data."""
         old = self.state.rollout(key)
-        running = {node.revision for node in nodes if node.phase != DRAINING and node.name in self._held}
+        running = {node.revision for node in nodes if node.phase != DRAINING}
         new = rollout_for(old, running, self._now, adopt=self._adopt)
+        new = data.paused(self.state, key, new, written, self._now)
         if (revision := self.state.revision(key, new.wanted)) is not None:
             if new.wanted != old.wanted or key in self._described:
                 kept = {name: value for name, value in self._declared(key).items() if name not in TEMPLATE}
@@ -406,30 +418,6 @@ class _Settling:
                 self._set({naming.network_document(key): replace(self.state.networks[key], homes=homes).document()})
             elif homes != stored.get(key):
                 self._set({naming.homes_document(key): {"homes": homes}})
-        for running in self.state.nodes.values():
-            for share in made.shares.values() if (made := self.state.definition(running)) is not None else ():
-                self._set({naming.homes_document(share.key): {"homes": {share.node: running.host}}})
-
-    def downgrades(self) -> None:
-        """Tell where a later image has written a volume, and another one is to follow it."""
-        for host, agent in sorted(self._agents.items()):
-            kept = {name: held["spec"] for name, held in below(agent.documents, "node/").items()}
-            for name, spec in sorted((agent.starting | kept).items()):
-                key = naming.network_key(spec["platform"], spec["network"])
-                rollout = self.state.rollout(key)
-                back = rollout.state == PAUSED and name not in self.state.nodes  # a pause gives it the revision before
-                wanted = self.state.made(key, rollout.safe if back else rollout.wanted)
-                if wanted is None or not spec.get("volumes"):
-                    continue
-                earlier = (one for one in self._store.numbers(key) if not back or one != rollout.to)
-                known = (wanted, *(self._store.made(key, one) for one in earlier))
-                running = (self.state.definition(node) for node in self.state.nodes_of(key) if self._adopt and not back)
-                if not any(has_image(spec, made) for made in (*known, *running) if made is not None):
-                    later, older = _image(spec["image"], spec.get("imageId")), _image(wanted.image, wanted.image_id)
-                    self.notes.append(
-                        f"{name} on {host} has written its volume with a later image, {later}, and would start "
-                        f'with {older}; if that harms its data, read "A newer volume" in docs/backup.md first'
-                    )
 
     def images(self) -> None:
         """Forget what was loaded: a name may mean a newer image by now, and the next apply would go back."""

@@ -42,10 +42,12 @@ from tests.unit.agents.fake_driver import FakeDriver
 from tests.unit.planning.worlds import network, platform
 from tests.waiting import until
 
+LATER = "sha256:" + "2" * 64
+
 
 class Host(FakeDriver):
     async def images(self, references: Sequence[str]) -> Mapping[str, str | None]:
-        return dict.fromkeys(references, IMAGE)
+        return {one: LATER if one in ("later:2", LATER) else IMAGE for one in references}
 
 
 class Controller(Recorder):

@@ -27,3 +27,18 @@ async def test_only_a_node_that_was_removed_lowers_the_count(cluster: test_resto
     assert not cluster.running()
     await cluster.back()
     assert ("count 1 -> 0" in str(await cluster.ask("store.compare"))) is removed
+
+
+async def test_a_stopped_node_tells_the_image_that_has_run_on_its_data(cluster: test_restoring.Cluster) -> None:
+    db = network(3, stateful={"volume": "/a"}, drain={"timeout": 0})
+    await cluster.serve("removePlatform", "rm", {"platform": "shop"})
+    await cluster.serve("addPlatform", "db", {"document": platform({"app": db})})
+    host = cluster.running()["shop-app-1"]
+    cluster.hosts[host].standing_volumes["shop-app-1-data"] = VolumeFacts("shop-app-1", "shop/app", "/a")
+    cluster.copy()
+    await cluster.scale(0)  # these agents watch no health, so an update would not end
+    await cluster.serve("addPlatform", "later", {"document": platform({"app": db | {"image": "later:2"}})})
+    await cluster.serve("useHost", "drain", {"Host": {"name": host, "use": "draining", "stopStateful": True}})
+    await cluster.back()
+    told = str(await cluster.ask("store.compare"))
+    assert "shop/app/2: later:2" in told and "1 -> 2, paused" in told

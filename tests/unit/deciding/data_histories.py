@@ -10,18 +10,18 @@ import random
 import sys
 from collections.abc import Container
 from dataclasses import replace
+from typing import cast
 
 from odyssey.model.hosts import CORDONED, DRAINING, OPEN
 from odyssey.model.naming import volume_name
 from odyssey.model.snapshot import Snapshot
-from odyssey.model.state import ADMITTED, STANDBY
 from odyssey.planning.goals import ApplyGoal, CountGoal, Goal, HostGoal, InventoryGoal
 from odyssey.planning.goals.nodes import ResizeGoal
 from odyssey.planning.steps import PlanOptions, PlanRefused, TransactionStep
 from odyssey.services import Wish
 from odyssey.settling.members import Member
 from rdmp.participant_table import Entry, Phase
-from tests.unit.deciding.disks import DB, version, wanted_version
+from tests.unit.deciding.disks import DB, version
 from tests.unit.deciding.slow_cluster import HOSTS, SlowCluster
 from tests.unit.deciding.test_mixtures import about
 from tests.unit.planning import wishes
@@ -48,6 +48,8 @@ class DataHistory:
         self.odds = [odds * dice.choice((0, 1, 1, 3)) + 0.1 for odds in ODDS.values()]
         self.image, self.standby = 1, int(dice.random() < 0.3)
         update: Json = {"onFailure": dice.choice(("undo", "pause")), "maxUnavailable": dice.choice((1, 1, 2))}
+        if update["onFailure"] == "undo" and seed % 5:
+            del update["onFailure"]
         self.traits: Json = {"update": update | ({"canary": {"nodes": 1, "wait": 20}} if dice.random() < 0.25 else {})}
         for trait in ({"tasks": {"migrate": {"command": ["true"]}}}, {"dependsOn": {"base": opening(80)}}):
             self.traits |= trait if dice.random() < 0.25 else {}
@@ -142,6 +144,8 @@ class DataHistory:
         heard = members(self.cluster.world)
         for (host, node), disk in (one for one in self.cluster.disks.at.items() if not one[1].unfinished):
             note = {"used": "2026", "seq": disk.seq, "platform": "shop"} | ({"returning": node} if disk.returns else {})
+            note |= disk.kept
+            cast(Json, heard[host].documents.get(f"node/{node}", {})).update(seq=disk.seq)
             heard[host] = replace(heard[host], documents={**heard[host].documents, f"volume/{volume_name(node)}": note})
         for number, work in enumerate(self.cluster.works):
             step = work.steps[0]
@@ -160,15 +164,15 @@ class DataHistory:
         self.crash()
         unnoted = disks.dismissed.difference(*(one.starting for one in heard.values()))
         promised = disks.owed & {*(wanted(backup) - unnoted), *(node.name for node in serving)}
-        images = {version(node.image) for node in world.state.nodes_of(DB, ADMITTED, STANDBY)}
+        state, found = settled(backup, heard, seq=backup.index - 1)
         for (_, node), disk in disks.at.items():
-            disk.version *= node in world.state.nodes or (images == {disk.version} and not backup.rollout(DB).active)
-        state, found = settled(backup, heard)
+            told = any(one.startswith(node) and "a later image" in one for one in found.notes)
+            disk.version = 0 if told else min(disk.version, disk.healthy)  # a start that was cut off leaves no trace
         self.cluster.story += [f"restore of {backup.networks[DB]}", *(f"  {line}" for line in found.lines)]
         world.state = replace(state, index=world.state.index + 1, present=world.state.present, cut=world.state.cut)
         disks.owed = wanted(state)
         assert promised <= disks.owed, f"given up: {sorted(promised - disks.owed)}"
-        disks.asked = wanted_version(state)
+        disks.asked = 0
 
     def run(self, without: Container[int] = ()) -> None:
         """Live through it. Raises AssertionError where a promise is broken."""

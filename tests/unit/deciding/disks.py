@@ -3,8 +3,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 from odyssey.model.holdings import Volume
 from odyssey.model.naming import volume_name
@@ -35,6 +36,10 @@ class Disk:
     """The image that last served from it."""
     returns: bool = False
     """What its agent was told at the last stop."""
+    kept: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    """`spec` and `seq` of the last node that was healthy on it."""
+    healthy: int = 0
+    """The image of that."""
 
 
 @dataclass
@@ -50,7 +55,7 @@ class Disks:
     dismissed: set[str] = field(default_factory=set)
     """The nodes that were not owed when they stopped last."""
     asked: int = 1
-    """The image of the last apply or undo."""
+    """The image of the last apply or undo of a person."""
 
     def told(self, host: str) -> dict[str, Volume]:
         here = {node: disk for (where, node), disk in self.at.items() if where == host}
@@ -61,6 +66,10 @@ class Disks:
         disk, new = self.at.setdefault((host, node), Disk()), version(image)
         assert new >= disk.version or new == self.asked, f"older image: {image} on {disk} of {node}"
         disk.version, disk.seq = new if converts else disk.version, seq
+
+    def keep(self, host: str, spec: Mapping[str, Any]) -> None:
+        disk = self.at[host, spec["node"]]
+        disk.kept, disk.healthy = {"spec": spec, "seq": disk.seq}, version(spec["image"])
 
     def stop(self, host: str, node: str, *, returns: bool) -> None:
         self.dismissed = self.dismissed - {node} if node in self.owed else self.dismissed | {node}
@@ -77,11 +86,15 @@ class Disks:
         for disk in self.at.values():
             disk.version = min(disk.version, number)
 
+    def steer(self, before: Snapshot, state: Snapshot, *, chosen: bool) -> None:
+        """After a decision, which a person has `chosen` or not."""
+        old, new = before.rollout(DB), state.rollout(DB)
+        done = old.safe != new.safe == new.wanted and wanted_version(state) == self.asked
+        if done or (chosen and old.wanted != new.wanted):  # until it is done nodes may start as before
+            self.ask(wanted_version(state))
+
     def follow(self, before: Snapshot, state: Snapshot, removed: Collection[str], *, own: bool) -> None:
         """After a decision; `removed` are the nodes that its caller has named. An `own` one is of the mover."""
-        old, new = before.rollout(DB), state.rollout(DB)
-        if old.wanted != new.wanted or old.safe != new.safe == new.wanted:  # until then nodes may start as before
-            self.ask(wanted_version(state))
         count = state.networks[DB].count
         if DB in before.networks and len(before.admitted(DB)) > before.networks[DB].count and not own:
             # Until odysseyd has withdrawn those that a threshold made too many, they fill any gap.

@@ -170,6 +170,10 @@ class SlowCluster(Cluster):
             newest = max(min(disk.version, disk.served) for disk in self.disks.at.values())
             assert newest <= wanted_version(state), f"led back over converted data: {self.disks.at}"
         removed = goal.nodes if isinstance(goal, EnsureAbsent) else ()
+        allowed = state.platforms["shop"].document["networks"]["db"]["update"].get("onFailure") == "undo"
+        self.disks.steer(before, state, chosen=allowed or goal.kind != "rollout")
+        for spec in (one for one in step.starts() if "volumes" in one and one["node"] in state.nodes):
+            self.disks.keep(state.nodes[spec["node"]].host, spec)
         self.disks.follow(before, state, removed, own=isinstance(goal, MoveGoal))
         for host, part in step.participants.items():
             for name in part["stages"].get("stop", {}).get("nodes", ()):

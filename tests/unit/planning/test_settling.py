@@ -40,8 +40,11 @@ def members(world: World) -> dict[str, Member]:
     return {"controller": Member(whole_intent(state)), **{host: Member(one) for host, one in held.items()}}
 
 
-def settled(old: Snapshot, heard: Mapping[str, Member], *, adopt: bool = True) -> tuple[Snapshot, Settlement]:
-    found = settle(old.documents(), (), heard, adopt=adopt, cluster="lab", now="2026-01-01T00:00:00Z")
+def settled(
+    old: Snapshot, heard: Mapping[str, Member], *, adopt: bool = True, seq: int = 0
+) -> tuple[Snapshot, Settlement]:
+    records = [TxRecord("last", seq, 1, 1, "committed", {}, ())] if seq else []
+    found = settle(old.documents(), records, heard, adopt=adopt, cluster="lab", now="2026-01-01T00:00:00Z")
     return old.folded(found.changes), found
 
 
@@ -320,7 +323,7 @@ def test_a_later_image_under_the_same_name_is_told_by_its_id() -> None:
     assert f"{node.image} (777777777777), and would start with {node.image} ({str(node.image_id)[7:19]})" in note
 
 
-def test_a_pause_that_gives_a_newer_volume_the_revision_before_is_told() -> None:
+def test_a_container_that_no_switch_knows_starts_anew_with_the_revision_of_its_volume() -> None:
     document = shop()
     document["networks"]["db"]["scale"] = {"min": 2, "max": 2}
     cluster = Cluster(world := running(document))
@@ -336,8 +339,8 @@ def test_a_pause_that_gives_a_newer_volume_the_revision_before_is_told() -> None
     world.containers[world.state.nodes[new[0]].host].remove(new[0])
     after = goes_on(world, replace(state, fenced={}))
     after.go(5)
-    assert after.world.state.nodes[new[0]].revision == 1
-    assert any(one.startswith(new[0]) and "would start with shop-db:1" in one for one in found.notes)
+    assert after.world.state.nodes[new[0]].revision == 2
+    assert not any("later image" in one for one in found.notes)
 
 
 def test_the_newest_secret_of_most_hosts_counts() -> None:

@@ -1,0 +1,129 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What has run on volumes since a backup. Agents note it, and a settled store knows it as if it had been there."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from odyssey.model import naming
+from odyssey.model.revisions import BAD, ON_DATA, PAUSED, Rollout
+from odyssey.model.snapshot import Snapshot
+from odyssey.planning.touched import own_revision, same_image
+from odyssey.settling.members import OPEN, Json, Member, below, started
+from odyssey.settling.revisions import BY, first_path, has_image
+from rdmp.records import TxRecord
+
+_LATER = f"{ON_DATA} since the backup, and an undo may harm that"
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """A node on volumes, started by transaction `seq`; one that was not `kept` had only begun to start."""
+
+    host: str
+    spec: Json
+    seq: int
+    kept: bool = True
+
+    @property
+    def node(self) -> str:
+        """Its name."""
+        return str(self.spec["node"])
+
+    def is_at_home(self, state: Snapshot, key: str) -> bool:
+        """Whether the data is known to be on its host: no other agent is believed."""
+        network = state.network(key)
+        if network is None or first_path(self.spec) != network.first_path:
+            return False
+        if network.own_paths:
+            return state.networks[key].homes.get(self.node) == self.host
+        return any(state.ties(share.key).get(share.node) == self.host for share in network.shares.values())
+
+
+def runs(store: Snapshot, agents: Mapping[str, Member], records: Sequence[TxRecord]) -> dict[str, list[Run]]:
+    """By network and in their order, the last runs on each host whose end the store has not seen."""
+    newest = max((one.seq for one in records), default=0)
+    undecided = {one.seq for one in records if one.state != "committed"}
+    found: list[Run] = []
+    for host, agent in sorted(agents.items()):
+        notes = (one for one in below(agent.documents, "volume/").values() if "spec" in one)
+        ended = sorted((Run(host, one["spec"], one.get("seq", 0)) for one in notes), key=lambda one: one.seq)
+        last = {one.node: one for one in ended if one.seq > newest or one.seq in undecided or one.node in store.nodes}
+        for held in (*agent.ending, *below(agent.documents, "node/").values()):
+            last[held["spec"]["node"]] = Run(host, held["spec"], held.get("seq") or 0)
+        found += last.values()
+        for entry in (one for one in agent.entries if one.phase in OPEN):
+            found += (Run(host, spec, entry.seq, kept=False) for spec in started(entry))
+    by_network: dict[str, list[Run]] = {}
+    for run in sorted(found, key=lambda one: one.seq):
+        names = run.spec["platform"], run.spec["network"]
+        if run.spec.get("volumes") and naming.node_ordinal(*names, run.node):
+            by_network.setdefault(naming.network_key(*names), []).append(run)
+    return by_network
+
+
+def paused(state: Snapshot, key: str, rollout: Rollout, ran: Sequence[int], now: str) -> Rollout:
+    """The rollout, or a pause on the way to the latest revision that `ran` on data if it wants an earlier image."""
+    later = [number for number in ran if number > rollout.wanted]
+    if not later and not rollout.active and rollout == state.rollout(key):  # an earlier one may have come again
+        later = [*ran[-1:]]
+    if all(same_image(state, key, number, rollout.wanted) for number in later):
+        return rollout
+    return Rollout(rollout.safe, max(later), rollout.newest, PAUSED, reason=_LATER, at=now, by=BY)
+
+
+def remembered(state: Snapshot, key: str, ran: Iterable[tuple[Run, int]]) -> dict[str, Json | None]:
+    """The documents by which nodes return with the revision that `ran` on their data while an update waits."""
+    network, rollout = state.networks[key], state.rollout(key)
+    changes: dict[str, Json | None] = {}
+    for run, number in ran if rollout.active else ():
+        revision, begun = state.revision(key, number), naming.begun_document(key, run.node)
+        if revision is not None and revision.outcome == BAD and number <= rollout.wanted:  # it may have come again
+            changes[naming.revision_document(key, number)] = replace(revision, outcome=None, reason="").document()
+        if run.node in state.nodes:
+            continue
+        if run.kept and run.node in network.homes:
+            network = replace(network, ran={**network.ran, run.node: number})
+            later = [one for one in state.begun.get(f"{key}/{run.node}", ()) if one > number]
+            changes[begun] = {"revisions": later} if later else None
+        else:
+            changes[begun] = {"revisions": [number]}
+    return {**changes, naming.network_document(key): network.document()}
+
+
+def downgrades(state: Snapshot, key: str, found: Iterable[Run]) -> Iterator[str]:
+    """Tell where an image has written a volume, and one is to follow it that is not known to be a later one."""
+    rollout = state.rollout(key)
+    for run in {one.node: one for one in found}.values():
+        number = rollout.wanted
+        if run.node not in state.nodes:
+            number = min(number, own_revision(state, key, run.node))
+        if (coming := state.made(key, number)) is None:
+            continue
+        earlier = (state.made(key, one) for one in state.numbers(key) if one < number)
+        if not any(has_image(run.spec, made) for made in (coming, *earlier) if made is not None):
+            later, older = _image(run.spec["image"], run.spec.get("imageId")), _image(coming.image, coming.image_id)
+            yield (
+                f"{run.node} on {run.host} has written its volume with a later image, {later}, and would start "
+                f'with {older}; if that harms its data, read "A newer volume" in docs/backup.md first'
+            )
+
+
+def unknown(state: Snapshot, key: str, agents: Mapping[str, Member]) -> Iterator[str]:
+    """Tell of wanted nodes of whose data no agent says what has run on it."""
+    for name, host in sorted(state.ties(key).items()):
+        agent = agents.get(host, Member())
+        if name in state.networks[key].returning or (name in state.nodes and host not in agents):
+            noted = (*below(agent.documents, "volume/").values(), *below(agent.documents, "node/").values())
+            told = {one["spec"]["node"] for one in (*noted, *agent.ending) if "spec" in one}
+            if name not in told.union(agent.starting):
+                yield (
+                    f"{host} does not tell which image has written the volume of {name}; if {key} was updated since "
+                    'the backup, read "A newer volume" in docs/backup.md first'
+                )
+
+
+def _image(name: str, image_id: str | None) -> str:
+    """With its id: an image that was built or pulled again has the same name."""
+    return f"{name} ({image_id.removeprefix('sha256:')[:12]})" if image_id else name

@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""Data on which an image has been healthy gets an older one only from a person."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from odyssey.model.revisions import FAILED, PAUSED
+from odyssey.planning.goals import HostGoal, RevisionGoal, plan
+from odyssey.settling.members import Member
+from rdmp.participant_table import Entry, Phase
+from tests.unit.deciding.cluster import Cluster
+from tests.unit.deciding.test_away import NEW, serving, updating
+from tests.unit.deciding.test_way_back import db
+from tests.unit.planning.test_settling import goes_on, members, settled
+from tests.unit.planning.wishes import apply_platform
+from tests.unit.planning.worlds import Json, World, running
+
+
+def failing(cluster: Cluster, revision: int) -> tuple[str, dict[int, int]]:
+    cluster.breaks = lambda goal: goal.revision == revision
+    cluster.go(16, 6)
+    return cluster.world.state.rollout("shop/db").state, serving(cluster.world)
+
+
+def test_an_image_that_does_not_start_is_undone() -> None:
+    assert failing(updating(2, 2), 2) == (FAILED, {1: 1, 2: 1})
+
+
+def test_one_that_fails_at_the_second_node_stays_on_the_first_until_a_person_undoes_it() -> None:
+    assert failing(cluster := updating(2, 4), 2) == (PAUSED, {1: 2, 2: 1})
+    assert "a later image wrote for shop-db-1" in cluster.world.reach(RevisionGoal("shop", "db", 1)).notes[-1]
+    assert failing(cluster, 2)[1] == {1: 1, 2: 1}
+
+
+def test_no_undo_leads_past_an_image_that_was_overtaken() -> None:
+    (cluster := updating(1, 4)).world.wish(apply_platform(db(**NEW, environment={"V": "slip"})))
+    assert failing(cluster, 3) == (PAUSED, {1: 2})
+
+
+@pytest.mark.parametrize("change", [{"environment": {"V": "2"}}, {**NEW, "update": {"onFailure": "undo"}}])
+def test_it_is_undone_if_the_image_is_the_same_or_the_document_allows_it(change: Json) -> None:
+    cluster, wish = Cluster(world := running(db(2))), apply_platform(db(2, **change))
+    assert ("onFailure" in str(plan(world.state, wish.goal(world.state)).notes)) is ("image" in change)
+    world.wish(wish)
+    cluster.go(4)
+    assert failing(cluster, 2) == (FAILED, {1: 1, 2: 1})
+
+
+def stopped_after_an_update() -> tuple[World, Json]:
+    """With the note of its agent."""
+    (cluster := updating(1, 4)).settle()
+    spec = members(cluster.world)["h1"].documents["node/shop-db-1"]["spec"]
+    cluster.world.reach(HostGoal("h1", "draining", stops=True))
+    cluster.go(3)
+    return cluster.world, {"used": "2026", "seq": 9, "platform": "shop", "returning": "shop-db-1", "spec": spec}
+
+
+@pytest.mark.parametrize("stopping", [False, True])
+def test_after_a_restore_a_stopped_node_returns_with_the_image_of_its_data(stopping: bool) -> None:
+    world, note = stopped_after_an_update()
+    agent = Member({"volume/shop-db-1-data": note})
+    if stopping:
+        stop = Entry("t.1", 9, 1, Phase.COMMITTING, {"prepare": None, "stages": {"stop": {"nodes": ["shop-db-1"]}}})
+        agent = Member({"node/shop-db-1": {"spec": note["spec"]}, "returning/shop-db-1": {"tx": "t.1"}}, [stop])
+    after = goes_on(world, settled(running(db()).state, members(world) | {"h1": agent})[0])
+    after.go(4)
+    assert [node.image for node in after.world.state.admitted("shop/db")] == [NEW["image"]]
+
+
+@pytest.mark.parametrize(("host", "adopt"), [("h1", False), ("h2", True)])
+def test_it_is_only_told_if_the_store_is_taken_or_another_host_says_so(host: str, adopt: bool) -> None:
+    world, note = stopped_after_an_update()
+    heard = members(world) | {host: Member({"volume/shop-db-1-data": note})}
+    state, found = settled(running(db()).state, heard, adopt=adopt, seq=9)
+    assert state.rollout("shop/db").wanted == 1 and "a later image, shop-db:1" in found.notes[-1]
+
+
+def test_a_note_from_before_the_backup_is_no_news() -> None:
+    world, note = stopped_after_an_update()
+    note["spec"]["image"] = "forgotten:1"
+    heard = members(world)
+    heard["h1"] = replace(heard["h1"], documents={**heard["h1"].documents, "volume/shop-db-1-data": note})
+    assert not settled(world.state, heard, seq=9)[1].changes
+
+
+def test_it_is_told_where_no_agent_knows_the_image() -> None:
+    heard = members(world := running(db()))
+    del heard["h1"]
+    assert "h1 does not tell which image" in settled(world.state, heard)[1].notes[-1]
+
+
+def test_an_earlier_revision_that_came_again_since_the_backup_counts_as_the_later_one() -> None:
+    world, note = stopped_after_an_update()
+    (backup := updating(1, 4)).world.wish(apply_platform(db(environment={"V": "the first image again"})))
+    backup.settle()
+    state = settled(backup.world.state, members(world) | {"h1": Member({"volume/shop-db-1-data": note})})[0]
+    (after := goes_on(world, state)).go(4)
+    assert serving(after.world) == {1: 2}
