@@ -361,6 +361,8 @@ class _Settling:
             else:
                 count = network.scale.clamp(count)
             state = replace(state, count=count, returning={**state.returning, **unseen})
+        elif self._adopt:
+            state = replace(state, returning={**state.returning, **unseen})
         if admitted != {node.name for node in store.admitted(key)}:
             state = replace(state, returning=returning(replace(store, fenced=self.state.fenced), self.state, state))
         self.notes += absent.notes(store, self.state, state, self._agents)

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from odyssey.planning.goals import HostGoal, plan
+from odyssey.planning.goals import HostGoal, WithdrawGoal, plan
 from odyssey.planning.steps import TransactionStep
 from odyssey.settling.members import Member
 from rdmp.participant_table import Entry, Phase
@@ -103,3 +103,13 @@ def test_a_start_that_goes_on_is_aborted_unless_its_id_is_taken() -> None:
     assert found.lines == ["~ transaction t.1: in doubt -> aborted"]
     heard["h3"] = replace(heard["h3"], entries=[replace(start, seq=8, phase=Phase.COMMITTING)])
     assert [one.state for one in settled(world.state, heard)[1].records] == ["committed"]
+
+
+def test_one_that_drains_stays_wanted_though_it_had_not_started_at_the_backup() -> None:
+    world = running(database(1))
+    world.wish(apply_platform(database(2, environment={"V": "2"})))
+    world.reach(WithdrawGoal("shop", "db", ("shop-db-1",), "update"))
+    old = world.state
+    Cluster(world).settle()
+    world.reach(WithdrawGoal("shop", "db", ("shop-db-1", NODE), "update"))
+    assert settled(old, members(world))[0].networks["shop/db"].awaits(NODE)
