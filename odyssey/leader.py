@@ -44,6 +44,7 @@ from odyssey.api.volumes import Volumes
 from odyssey.audit.recorder import STRANGER
 from odyssey.config import Config
 from odyssey.failures import failure_alarm
+from odyssey.hangs import ROUNDS, Hangs
 from odyssey.orchestrator.briefs import Briefs
 from odyssey.orchestrator.calls import CallBook
 from odyssey.orchestrator.certificates import Certificates
@@ -125,6 +126,7 @@ class Leader:
         self._wire_pools()
         self._wire_restoring()
         self._wire_renewal()
+        self._wire_hangs()
         self.api.open(self.parts, forwarding(self.questions), self.inside)
         _log.info("leading %s under epoch %d, state at index %d", self.config.cluster, self.epoch, self.view.index)
         await self.leadership.load()
@@ -292,6 +294,15 @@ class Leader:
         self.parts += [renewals, rotation]
         self.alarms.sources += [renewals.alarms, rotation.alarms]
         self.works.append(rotation.run)
+
+    def _wire_hangs(self) -> None:
+        limits = self.config.limits
+        timeout = max(limits.agent_timeout, limits.leader_timeout, limits.leader_wait)
+        # A commit waits for as long as database or disk do, and those have alarms of their own.
+        hangs = Hangs(self.config.name, timeout, lambda: self.halt.why() or self.store.stalled)
+        ROUNDS.set(hangs.rounds)
+        self.works.append(hangs.run)
+        self.alarms.sources.append(hangs.alarms)
 
     async def _recover(self) -> None:
         await self.latecomers.load()

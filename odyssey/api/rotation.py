@@ -15,6 +15,7 @@ from pathlib import Path
 
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.api.renewals import Renewals
+from odyssey.hangs import ends_soon
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.naming import CONTROLLER
 from odyssey.orchestrator.halt import Halt
@@ -67,13 +68,16 @@ class Rotation:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
             try:
-                async with self._lock:
-                    await self.follow()
-                    await self._remind()
-                    if self._issuer.trust.next and self._halt.why() is None and await self._may_go_on():
-                        await self._write(self._issuer.trust.advanced(time.time()), self._me)
+                await ends_soon(self._look())
             except StoreError as error:
                 _log.warning("the rotation of the CA waits: %s", error)
+
+    async def _look(self) -> None:
+        async with self._lock:
+            await self.follow()
+            await self._remind()
+            if self._issuer.trust.next and self._halt.why() is None and await self._may_go_on():
+                await self._write(self._issuer.trust.advanced(time.time()), self._me)
 
     async def follow(self) -> None:
         """Bring our files, the connections and the members in line with what is trusted; first before serving."""

@@ -12,6 +12,7 @@ import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from odyssey.hangs import ends_soon
 from odyssey.model.naming import network_key, node_document
 from odyssey.model.state import STANDBY
 from odyssey.orchestrator.questions import Questions, each
@@ -35,8 +36,11 @@ class Briefs:
         """Loop until cancelled."""
         while True:
             await asyncio.sleep(LOOK_SECONDS)
-            self._news = self._find()
-            await each(self._news, self._tell)
+            await ends_soon(self._look())
+
+    async def _look(self) -> None:
+        self._news = self._find()
+        await each(self._news, self._tell)
 
     async def _tell(self, host: str) -> None:
         with contextlib.suppress(RpcError):  # it is repeated, and an agent of 0.1.1 lacks the method

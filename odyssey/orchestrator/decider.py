@@ -17,6 +17,7 @@ from odyssey.deciding.needs import missing
 from odyssey.deciding.outlook import Left, NodeSeen, Outlook, Tries
 from odyssey.deciding.pools import Need, tend
 from odyssey.deciding.verdicts import outages
+from odyssey.hangs import ends_soon
 from odyssey.model.alarm import Alarm
 from odyssey.model.hosts import DRAINING as EMPTIED
 from odyssey.model.naming import fenced_document, network_document, network_key
@@ -76,9 +77,8 @@ class Decider:
         self, engine: Engine, view: StateView, questions: Questions, hub: Hub, leadership: Leadership, images: Images,
         couriers: Couriers, interval: float,
     ) -> None:  # fmt: skip
-        self._images = images
+        self._images, self._couriers = images, couriers
         self._engine = engine
-        self._couriers = couriers
         self._leadership = leadership
         self._view = view
         self._questions = questions
@@ -116,7 +116,7 @@ class Decider:
             while True:
                 self._news.clear()
                 try:
-                    await self.once()
+                    await ends_soon(self.once())
                 except Exception as error:  # the loop must outlive whatever one round meets
                     loop_failed("Decider.run", error)
                 await asyncio.sleep(max(PAUSE, REST * self._took))

@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from odyssey.config import OrchestratorLimits
+from odyssey.hangs import ends_soon
 from odyssey.model.naming import CONTROLLER, is_controller
 from odyssey.orchestrator.appointment import Candidate, Leader, appoint, cut_off, is_outdone, orders
 from odyssey.orchestrator.calls import is_joint
@@ -193,7 +194,7 @@ class Leadership:
         try:
             while True:
                 try:
-                    await self.once()
+                    await ends_soon(self.once())
                 except Exception as error:  # the loop must outlive whatever one round meets
                     loop_failed("Leadership.run", error)
                 await self._pause()

@@ -15,6 +15,7 @@ from typing import Any
 
 import schemas
 from odyssey.config import OrchestratorLimits
+from odyssey.hangs import ends_soon
 from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.naming import NAMES, is_controller
 from odyssey.orchestrator.halt import Halt
@@ -125,7 +126,7 @@ class Naming:
         """Look again and again until cancelled."""
         while True:
             before = self._hub.connected(NAMES)
-            if before and not await self._look():
+            if before and not await ends_soon(self._look()):
                 await asyncio.sleep(self._limits.settle_interval)
             await self._pause(before)
 

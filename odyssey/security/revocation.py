@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import schemas
+from odyssey.hangs import ends_soon
 from odyssey.security.ca import CLOCK_SKEW
 from odyssey.state.audit import account
 from odyssey.state.store import Set, Step, Store, StoreError
@@ -132,7 +133,7 @@ class Notices:
         """Loop until cancelled."""
         while True:
             await asyncio.sleep(LOOK_SECONDS)
-            await self.tell()
+            await ends_soon(self.tell())
 
     async def tell(self) -> list[str]:
         """Tell those who are connected and behind; returns who of them did not take it."""

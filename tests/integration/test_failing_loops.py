@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""An unexpected error in a loop of a whole odysseyd."""
+"""An unexpected error or a hang in a loop of a whole odysseyd."""
 
 from __future__ import annotations
 
+import asyncio
 from itertools import repeat
 from pathlib import Path
 from unittest.mock import Mock, patch
@@ -47,5 +48,38 @@ async def test_loops_that_fail_go_on_and_are_an_alarm_for_a_while(
         assert "a password" not in alarms and "StoreError" not in alarms
         with patch("odyssey.failures.TOLD_SECONDS", 0.0):
             assert "KeyError" not in await told()
+    finally:
+        await orchestra.stop()
+
+
+async def test_a_loop_that_hangs_is_an_alarm_until_it_goes_on_but_not_for_a_stalled_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def told() -> str:
+        return str((await orchestra.ask("alarm.list"))["alarms"])
+
+    async def stuck(_: object) -> dict[str, object]:
+        reached.set()
+        await free.wait()
+        return {}
+
+    reached, free, stalled = asyncio.Event(), asyncio.Event(), Mock(return_value=60)
+    for name, value in {"LOOK_SECONDS": 0.01, "HUNG_SECONDS": 0.1, "TIMEOUTS": 0}.items():
+        monkeypatch.setattr(f"odyssey.hangs.{name}", value)
+    monkeypatch.setattr("odyssey.orchestrator.witnesses.Witnesses.health", stuck)
+    monkeypatch.setattr("odyssey.state.sqlite.SqliteStore.stalled", property(stalled))
+    orchestra = Orchestra(tmp_path)
+    await orchestra.start()
+    try:
+        await until(reached.is_set, "the hang")
+        stalled.reset_mock()
+        await until(lambda: stalled.call_count > 20, "twice the limit")
+        assert "Decider" not in await told()
+        stalled.return_value = 0
+        await until(lambda: "> Decider.look:" in caplog.text, "a line that tells where it waits")
+        assert "Decider.once" in await told()
+        free.set()
+        assert "Decider" not in await told()
+        assert caplog.text.count("a loop hangs: Decider") == 1
     finally:
         await orchestra.stop()
