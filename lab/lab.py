@@ -175,9 +175,9 @@ class Lab:
         """Signal a daemon and wait for its end; nothing if it does not run."""
         self.daemons.stop(name, number)
 
-    def kill_daemon(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:
+    def kill_daemon(self, name: str) -> None:
         """End a daemon without a chance to tidy up."""
-        self.daemons.stop(name, number)
+        self.daemons.stop(name, signal.SIGKILL)
 
     def pid(self, name: str) -> int | None:
         """The process number of a daemon, or None."""

@@ -23,9 +23,9 @@ class Virsh:
         start, called = ("virsh", "--quiet", "--connect", self._settings.uri), f"virsh {words[0].split()[0]}"
         return await run(*start, *words, given=given, called=called, timeout=timeout or self._settings.call_timeout)
 
-    async def active(self, timeout: float | None = None) -> Mapping[str, str]:
+    async def active(self) -> Mapping[str, str]:
         """`running` or `paused` by UUID, of all domains that are not off. No QEMU is asked, for one may hang."""
-        running, _, paused = (await self(_STATES, timeout=timeout)).partition("paused")
+        running, _, paused = (await self(_STATES)).partition("paused")
         return dict.fromkeys(running.split(), "running") | dict.fromkeys(paused.split(), "paused")
 
     async def holder(self, who: Identity) -> Identity | str | None:

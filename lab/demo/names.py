@@ -34,9 +34,9 @@ class Asker:
         """The customer behind the border."""
         return cls(world, world.lab.netns("edge"))
 
-    async def over_tls(self, name: str, kind: str = "A", host: str = f"ns.{ZONE}") -> list[str]:
+    async def over_tls(self, name: str, host: str = f"ns.{ZONE}") -> list[str]:
         """The records of the answer, sorted. Raises WorldError without one, as from a server that is not `host`."""
-        return await self.plain(name, kind, f"+tls-ca={self._places.certificate}", f"+tls-hostname={host}")
+        return await self.plain(name, "A", f"+tls-ca={self._places.certificate}", f"+tls-hostname={host}")
 
     async def plain(self, name: str, kind: str = "A", *options: str) -> list[str]:
         """The same by UDP."""

@@ -116,7 +116,7 @@ class Cluster:
 
         return await asyncio.to_thread(netns.inside, netns.of_pid(item.pid), look)
 
-    async def equal(self, seconds: float = EQUAL) -> dict[str, Copy]:
+    async def equal(self) -> dict[str, Copy]:
         """Wait until all nodes have the same, and each hears of each other one. Raises WorldError."""
         copies: dict[str, Copy] = {}
 
@@ -127,7 +127,7 @@ class Cluster:
             same = len({(copy.count, copy.digest) for copy in copies.values()}) == 1
             return same and all(copy.slots == copy.active == others for copy in copies.values())
 
-        await until(look, seconds, lambda: f"the nodes differ: {copies}")
+        await until(look, EQUAL, lambda: f"the nodes differ: {copies}")
         return copies
 
 

@@ -83,14 +83,14 @@ def remembered(folder: Path) -> dict[str, str]:
         return {}
 
 
-def trusted_ca(options: ConnectionOptions, environment: Mapping[str, str] = os.environ) -> Path:
+def trusted_ca(options: ConnectionOptions) -> Path:
     """The certificate of the CA that this user trusts, whatever odysseyd says. Raises Failure if there is none."""
-    target = options.target(environment)
+    target = options.target(os.environ)
     if target.tls is not None:
         return target.tls.ca
-    socket = Path(options.socket).absolute() if options.socket else default_socket(environment)
+    socket = Path(options.socket).absolute() if options.socket else default_socket(os.environ)
     lab = socket.parent.parent / "pki/ca"
-    folders = [Path(named)] if (named := options.pki or environment.get("ODYSSEYCTL_CA")) else [lab, *_CA_FOLDERS]
+    folders = [Path(named)] if (named := options.pki or os.environ.get("ODYSSEYCTL_CA")) else [lab, *_CA_FOLDERS]
     for folder in folders:
         for name in ("trusted.pem", "ca.pem"):  # the first is beside a CA that took part in a rotation
             if (folder / name).is_file():
