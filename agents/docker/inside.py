@@ -128,7 +128,8 @@ class DockerInside(Inside):
             finally:
                 line.close()
             if end != _TAR_END:
-                raise NodeError(f"{path} of node {node} was cut off: its container ended, or the path cannot be read")
+                why = "its container ended, or the path cannot be read, or a file became shorter meanwhile"
+                raise NodeError(f"{path} of node {node} was cut off: {why}")
 
     async def look(self, node: str, path: str) -> tuple[Found, str]:
         with for_people():

@@ -46,13 +46,14 @@ class Process:
         """Whether it has not ended."""
         return self.find(self.pid, self.container) == self
 
-    def signal(self, number: signal.Signals) -> None:
-        """Send a signal to all processes of the session; what left it, as daemons do, stays."""
+    def signal(self, *numbers: signal.Signals) -> None:
+        """Send each signal in turn to all processes of the session; what left it, as daemons do, stays."""
         fields = _fields(self.pid)
         if fields and int(fields[_BEGAN]) != self.began:
             return  # the number is another's, so nothing of the session is left
-        for pid in _session(self.pid):
-            send(pid, self.container, number)
+        for number in numbers:
+            for pid in _session(self.pid):
+                send(pid, self.container, number)
 
 
 def is_alive(pid: int, container: str) -> bool:

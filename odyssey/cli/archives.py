@@ -7,6 +7,7 @@ import os
 import shutil
 import stat
 import tarfile
+import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path, PurePosixPath
@@ -43,7 +44,13 @@ def pack(source: str, target: str, found: str, archive: tarfile.TarFile, *, owne
         raise _refused(f"there is no directory {target} in the node")
     else:
         name = PurePosixPath(target).name
-    archive.add(source, name, filter=None if owners else _of_root)
+    try:
+        archive.add(source, name, filter=None if owners else _of_root)
+    except OSError as error:
+        if error.filename:
+            raise
+        text = f"cannot read all of {source}: {error.strerror or 'a file became shorter meanwhile'}"
+        raise Failure(f"{text}; the node may have a part of it", Exit.FAILED) from error
 
 
 def _of_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -149,7 +156,7 @@ def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, root: 
         return True
     if not (member.isreg() or member.issym() or member.islnk()):
         return False
-    if there:
+    if there and not member.isreg():
         path.unlink()
     if member.issym():
         path.symlink_to(member.linkname)
@@ -165,11 +172,18 @@ def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, root: 
 
 
 def _copy(data: IO[bytes], path: Path, member: tarfile.TarInfo) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, member.mode & 0o777)
-    with open(descriptor, "wb") as file:
-        os.fchmod(descriptor, member.mode & 0o777)
-        shutil.copyfileobj(data, file)
-    os.utime(path, (member.mtime, member.mtime))
+    """The file gets its name only when it is whole: what has that name now may be the last backup."""
+    descriptor, half = tempfile.mkstemp(prefix=".odysseyctl-", dir=path.parent)
+    try:
+        with open(descriptor, "wb") as file:
+            shutil.copyfileobj(data, file)
+            file.flush()
+            os.fchmod(descriptor, member.mode & 0o777)
+            os.utime(descriptor, (member.mtime, member.mtime))
+        os.replace(half, path)
+    except BaseException:
+        os.unlink(half)
+        raise
 
 
 def _refused(text: str) -> Failure:

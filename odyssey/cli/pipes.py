@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import select
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent import futures
+from functools import partial
 from typing import TypeVar
 
 from odyssey.cli.connection import Session, reason, refusal, unreachable
@@ -99,20 +101,38 @@ async def write(descriptor: int, data: bytes) -> None:
         await asyncio.to_thread(work)
 
 
+def _read() -> bytes:
+    while True:
+        try:
+            return os.read(0, PIECE)
+        except BlockingIOError:  # whoever started us has made it so
+            select.select([0], [], [])
+
+
 def feed(stream: Stream, end: Callable[[], None]) -> None:
-    """Send what comes from standard input into a stream as fast as it is taken, and call `end` after the last of it."""
-    loop = asyncio.get_running_loop()
+    """Send what comes from standard input into a stream as fast as it is taken, and call `end` after the last of it.
+
+    Input that breaks off has no end: the calling task is cancelled.
+    """
+    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    assert task is not None, "a stream is used by a task"
+
+    def broken(error: OSError) -> None:
+        task.cancel()
+        Failure(f"cannot read the input: {error.strerror}", Exit.FAILED).show()
 
     def work() -> None:
+        last = end
         try:
-            while data := os.read(0, PIECE):
+            while data := _read():
                 asyncio.run_coroutine_threadsafe(stream.write(data), loop).result()
         except (RpcError, RuntimeError, futures.CancelledError):
             return  # the stream has ended, or all of this
-        except OSError:
-            pass  # a terminal that has gone
+        except OSError as error:
+            if error.errno != errno.EBADF:  # there is none, as under nohup
+                last = partial(broken, error)
         with contextlib.suppress(RuntimeError):
-            loop.call_soon_threadsafe(end)
+            loop.call_soon_threadsafe(last)
 
     # Nobody can wake it from reading a terminal: it ends with the process.
     threading.Thread(target=work, name="input", daemon=True).start()

@@ -154,6 +154,17 @@ async def test_who_leaves_ends_the_command_whatever_it_does(hub: Hub, host: Dock
         await until(lambda: len(processes(host)) == before)  # noqa: B023
 
 
+async def test_input_that_breaks_off_does_not_seem_whole(hub: Hub, host: DockerHost) -> None:
+    """At the end of its input psql runs half a statement, and commits."""
+    reader = "{ echo reads; read line; : > /dev/shm/committed; }"
+    before = len(processes(host))
+    for script in (reader, f"cat | {reader}"):
+        async with hub.stream("h1", "exec", {"node": NODE, "command": ["sh", "-c", script], "input": True}) as stream:
+            await stream.read()
+        await until(lambda: len(processes(host)) == before)
+        assert await execute(hub, "ls", "/dev/shm") == ([], {"code": 0}), script
+
+
 async def test_an_agent_that_was_killed_ends_later_what_it_left(hub: Hub, host: DockerHost, agent: Agent) -> None:
     async with hub.stream("h1", "exec", {"node": NODE, "command": ["sleep", "984"]}) as stream:
         folder = agent.folder / "state/commands"
