@@ -93,6 +93,7 @@ def _value(app: App, name: str) -> bytes:
         typed: str = click.prompt(f"Value of {name}", hide_input=True, confirmation_prompt=True, err=True)
         return typed.encode()
     value = checked(sys.stdin.buffer.read(LARGEST + 1), "standard input")
+    checked(value.rstrip(b"\r\n"), "standard input")  # as from `echo "$UNSET"`
     if value.endswith(b"\n") and value.count(b"\n") == 1:
         app.out.note("the value ends with a newline: files have it, variables do not; `printf %s` sends none")
     return value

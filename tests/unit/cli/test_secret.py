@@ -59,6 +59,7 @@ def test_nothing_is_set_where_odysseyd_makes_up_a_host(
 @pytest.mark.usefixtures("authority")
 def test_what_is_no_value_or_no_name_is_refused_before_anybody_is_asked(ctl: Ctl, daemon: FakeDaemon) -> None:
     assert ctl("secret", "set", "shop/x", input="").exit_code == 3
+    assert "is empty" in ctl("secret", "set", "shop/x", input="\n").stderr
     assert ctl("secret", "set", "shop/x", input="x" * 65537).exit_code == 3
     assert ctl("secret", "set", "x", input="x").exit_code == 2
     assert daemon.calls == []
