@@ -101,6 +101,8 @@ def doubts(platform: Platform) -> Iterator[str]:
                 yield f"{network.key} never shrinks while {one.metric} has no value: {source}"
             if one.metric == "cpuPercent" and one.target is not None and one.target <= 1:
                 yield f"{network.key} will climb to max: its target is {one.target:g} %, not {100 * one.target:g} %"
+            if one.metric == "memoryPercent" and one.above:
+                yield f"{network.key} climbs to max if its program keeps that much memory when idle, as a JVM does"
             grows = one.metric.startswith("cpu") and (one.target or one.above)
             if grows and network.health["type"] in ("command", "image") and one.up_after <= network.health["timeout"]:
                 cure = f"let upAfter and health.interval be above health.timeout ({network.health['timeout']:g} s)"

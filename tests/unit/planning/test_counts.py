@@ -177,3 +177,10 @@ def test_a_check_that_can_add_nodes_by_its_own_cost_is_told(kind: str, after: fl
     """https://github.com/celery/celery/issues/4079"""
     document, state = changed(scaling(CPU | {"upAfter": after}), health={"type": kind, "timeout": 5}), snapshot()
     assert any("health command" in note for note in plan(state, apply_platform(document).goal(state)).notes) is told
+
+
+@pytest.mark.parametrize(("metric", "told"), [("memoryPercent", True), ("cpuPercent", False)])
+def test_growing_by_memory_is_told(metric: str, told: bool) -> None:
+    """https://github.com/jaseci-labs/jac/issues/9055"""
+    document, state = scaling(steps(metric, 70, 20)), snapshot()
+    assert any("when idle" in note for note in plan(state, apply_platform(document).goal(state)).notes) is told
