@@ -131,11 +131,16 @@ class _Free:
         taken += [ip_network(subnet, strict=False) for subnet in subnets]
         for border in fabric.borders.values():
             taken += [border.prefix, *((border.prefix6,) if border.prefix6 is not None else ())]
+            # A subnet would hide those clients. A route around all that is owned, such as 0.0.0.0/0, means the rest.
+            taken += [one for one in border.routes if self._is_part(one)]
         self._taken = {version: sorted(_span(one) for one in taken if one.version == version) for version in (4, 6)}
         vlans = {fabric.transit_vlan, *fabric.native_vlans, *(one["vlan"] for one in documents if "vlan" in one)}
         vlans |= {border.vlan for border in fabric.borders.values() if border.vlan is not None}
         owned = fabric.owned_vlans
         self._vlans = (vlan for vlan in VLANS if vlan not in vlans and (owned is None or vlan in owned))
+
+    def _is_part(self, route: Prefix) -> bool:
+        return any(route.network_address in area and route.prefixlen > area.prefixlen for area in self.owned)
 
     def vlan(self) -> int | None:
         """The lowest free VLAN, None if there is none."""

@@ -55,6 +55,14 @@ def test_a_network_that_was_to_go_after_an_update_keeps_what_it_has_when_it_is_n
     assert completed(first, made.state)["networks"] == had
 
 
+def test_no_subnet_hides_clients_that_a_border_has_among_the_owned_addresses() -> None:
+    made, document = World(), inventory()
+    document["fabric"]["owned"] = {"subnets": ["172.16.0.0/12"]}
+    document["fabric"]["borders"]["edge"]["routes"] = ["0.0.0.0/0", "172.16.0.0/12", "172.16.0.0/22"]
+    made.state = replace(made.state, inventory=Inventory.parse(document))
+    assert completed(SMALLEST, made.state)["networks"]["web"]["subnet"] == "172.16.4.0/24"
+
+
 def test_what_a_document_says_is_left_free_for_it() -> None:
     made = world()
     made.wish(apply_platform(platform({"a": {"image": "demo:1"}, "b": network(1, subnet="172.16.0.0/16", vlan=2)})))
