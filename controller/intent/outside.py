@@ -10,10 +10,13 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
-from ipaddress import collapse_addresses
+from ipaddress import collapse_addresses, ip_network
+from itertools import chain
 
 from controller.entries.addresses import FAMILIES, Address, Family, Prefix, family_of
-from controller.intent.fabric import Border
+from controller.intent.fabric import Border, Intent
+
+LINK_LOCAL4 = ip_network("169.254.0.0/16")
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +83,17 @@ class Outside:
         own = self.behind(border, family)
         for stranger in self.strangers(border, family):
             yield from _without(stranger, [prefix for prefix in own if holds(stranger, prefix)])
+
+
+def forges_link_local(intent: Intent, border: Border) -> bool:
+    """Tell whether a wide route lets in link-local senders of IPv4, and nothing names one behind this border.
+
+    No router passes them on (RFC 3927, 2.7), but the link to one, or a resolver on it, may have such addresses.
+    """
+    asked = (one.addresses for one in intent.policies.values() if one.to_border and one.target == border.name)
+    named = chain((border.prefix,), border.routes, chain.from_iterable(asked))
+    wide = any(holds(route, LINK_LOCAL4) for route in border.routes)
+    return wide and not any(holds(LINK_LOCAL4, prefix) for prefix in named)
 
 
 def outermost(prefixes: Iterable[Prefix]) -> tuple[Prefix, ...]:

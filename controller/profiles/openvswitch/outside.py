@@ -19,7 +19,7 @@ from controller.entries.flows import (
     match,
 )
 from controller.intent.fabric import Border, Intent
-from controller.intent.outside import Outside, Spans
+from controller.intent.outside import LINK_LOCAL4, Outside, Spans, forges_link_local
 from controller.profiles.openvswitch.nodes import TABLE_CLASSIFY
 from controller.profiles.openvswitch.policy import BORDER_BIT, TABLE_OUTSIDE, TABLE_POLICY
 
@@ -63,7 +63,8 @@ def stranger_entries(intent: Intent, outside: Outside, border: Border, port: int
     for prefix, terms in _nobody(intent, border):
         if spans[family := family_of(prefix)].overlap(prefix):
             claims = match(in_port=port, eth_type=family.eth_type, **{family.source: term(prefix)}, **terms)
-            yield FlowEntry(TABLE_CLASSIFY, INSIDE - 1, claims, (), cookie)
+            below = 2 if prefix == LINK_LOCAL4 else 1  # it holds the gateway of nodes, and equals must not overlap
+            yield FlowEntry(TABLE_CLASSIFY, INSIDE - below, claims, (), cookie)
 
 
 def _nobody(intent: Intent, border: Border) -> Iterator[tuple[Prefix, Mapping[str, int]]]:
@@ -74,8 +75,9 @@ def _nobody(intent: Intent, border: Border) -> Iterator[tuple[Prefix, Mapping[st
     if (of_nodes := intent.inventory.gateway).is_link_local and of_nodes not in border.prefix:
         gateways.append(of_nodes)
     yield from ((ip_network(one), {}) for one in (*MARTIANS, *gateways) if one is not None)
+    local = (LINK_LOCAL, LINK_LOCAL4) if forges_link_local(intent, border) else (LINK_LOCAL,)
     # A router may tell of a narrow path from such an address.
-    yield from ((LINK_LOCAL, {"ip_proto": protocol}) for protocol in (PROTO_TCP, PROTO_UDP))
+    yield from ((prefix, {"ip_proto": protocol}) for prefix in local for protocol in (PROTO_TCP, PROTO_UDP))
 
 
 def _subnets(intent: Intent, within: Mapping[Family, Spans]) -> Iterator[tuple[int, Family, Prefix]]:

@@ -34,6 +34,9 @@ TRANSIT = 8000
 STRANGER = 7800
 """From a border port, with the address of a network or of somebody behind another border."""
 
+LINK_LOCAL = 7799
+"""From a border port, with a link-local address; some of those may be strangers too."""
+
 FENCE_BEYOND_HOSTS = 6500
 """What is left of the frames from a border port or a trunk."""
 

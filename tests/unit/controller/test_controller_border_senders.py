@@ -4,19 +4,20 @@
 from __future__ import annotations
 
 from ipaddress import ip_address
+from typing import Any
 
 import pytest
 
 from controller.compile.evaluate import Fabric, ip_packet
 from controller.entries.addresses import family_of
 from controller.intent.fabric import SwitchPort
-from tests.unit.controller import samples
+from tests.unit.controller import samples, single_tables
 
 NOBODY = (
-    "0.0.0.0", "127.0.0.1", "224.0.0.1", "255.255.255.255", "169.254.1.1", "203.0.113.1",
+    "0.0.0.0", "127.0.0.1", "224.0.0.1", "255.255.255.255", "169.254.1.1", "169.254.169.253", "203.0.113.1",
     "::", "::1", "::ffff:10.0.0.1", "ff02::1", "fe80::1", "2001:db8::1",
 )  # fmt: skip
-SOMEBODY = ("8.8.8.8", "203.0.113.2", "169.254.169.253", "240.0.0.1", "2600::1", "64:ff9b::8.8.8.8", "2001:db8::2")
+SOMEBODY = ("8.8.8.8", "203.0.113.2", "240.0.0.1", "2600::1", "64:ff9b::8.8.8.8", "2001:db8::2")
 
 
 def arrives(source: str, link: str = "203.0.113", gateway: int = 1, **fields: int) -> bool:
@@ -48,3 +49,40 @@ def test_a_router_tells_of_a_narrow_path_from_its_link_local_address() -> None:
 
 def test_a_device_at_the_border_may_have_the_address_that_nodes_use_as_gateway() -> None:
     assert arrives("169.254.1.1", "169.254.1", 3)
+
+
+LOCAL = "169.254.169.253"
+ASKS = {"network": "shop/app", "border": "edge"}
+HTTP = [{"protocol": "tcp", "port": 80}]
+
+
+@pytest.mark.parametrize("profile", ["openvswitch", *single_tables.SINGLE])
+@pytest.mark.parametrize(
+    ("routes", "more", "named"),
+    [
+        ([], {}, False),
+        ([], {"reach/shop/app/edge": {**ASKS, "ports": HTTP, "addresses": ["169.0.0.0/8"]}}, False),
+        ([f"{LOCAL}/32"], {}, True),
+        ([], {"resolver/shop/app": {**ASKS, "address": LOCAL}}, True),
+        ([], {"reach/shop/app/edge": {**ASKS, "ports": HTTP, "addresses": [f"{LOCAL}/32"]}}, True),
+    ],
+)
+def test_link_local_senders_need_more_than_a_default_route(
+    profile: str, routes: list[str], more: dict[str, Any], named: bool
+) -> None:
+    documents = single_tables.shop(profile) | more
+    documents["inventory"]["fabric"]["borders"]["edge"]["routes"] = ["0.0.0.0/0", *routes]
+    documents["expose/shop/lb/edge"]["ports"] = [*HTTP, {"protocol": "udp", "port": 53}]
+    compilation = samples.compiled(documents)
+    inventory = compilation.intent.inventory
+    assert inventory is not None
+    target, fabric = compilation.intent.bindings["shop-lb-1"].address, Fabric.of(compilation.tables, inventory)
+    frame = {"eth_src": 2, "eth_dst": inventory.mac, "vlan_vid": 0x1000 | single_tables.EDGE_VLAN}
+    for fields in (samples.syn(40000, 80), {"ip_proto": 17, "udp_src": 9, "udp_dst": 53}):
+        for source, comes in (("169.255.0.1", True), (LOCAL, named)):
+            sent = ip_packet(family_of(target), source=int(ip_address(source)), target=int(target), **frame, **fields)
+            assert bool(fabric.trace(sent, SwitchPort("sw1", 201)).deliveries) is comes
+
+
+def test_the_end_of_a_tunnel_tells_of_a_narrow_path_from_a_link_local_address() -> None:
+    assert arrives("169.254.10.1", ip_proto=1, icmpv4_type=3, icmpv4_code=4)
