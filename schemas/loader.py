@@ -29,6 +29,10 @@ SUFFIX = ".schema.json"
 _FOLDER = Path(__file__).parent
 MOST_FAULTS = 500
 """Of one value. Nobody reads more, and to word 80,000 takes seconds."""
+MOST_WEIGHT = 10_000
+"""Of a value of which all faults are sought. The library makes them all before it yields one: 3 GB for 4 MiB."""
+_CHARACTERS = 100  # of texts and paths, that weigh as much as one value: each fault has a copy of them
+_TEXT_LIMIT = 1000  # characters of the path and of the message, for the fault of a heavy value
 _PLAIN_KEY = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 _MAC = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 _MOMENT = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)", re.ASCII)  # RFC 3339, 5.6
@@ -105,10 +109,13 @@ def validate(name: str, value: Any) -> tuple[Fault, ...]:
     """Check ``value`` (as json.loads gives it) against the schema ``name`` and return its faults, by path.
 
     A JSON pointer may follow the name: ``agent-methods#/properties/logs`` is a part of that document.
+    Of a value above MOST_WEIGHT only the first fault is returned, without ``found``.
     """
     validator = _validator(name)
     if validator.is_valid(value):
         return ()
+    if _is_heavy(value):
+        return (_first_fault(name, value),)
     found = itertools.islice(_faults(validator.iter_errors(value)), MOST_FAULTS)
     faults = {(fault.path, fault.message): fault for fault in found}
     return tuple(faults[key] for key in sorted(faults))
@@ -149,15 +156,59 @@ def _is_moment(text: str) -> bool:
     return _MOMENT.fullmatch(text) is not None
 
 
+def _is_heavy(value: Any) -> bool:
+    weight, ahead = 0, [(value, 0)]
+    while ahead:
+        one, path = ahead.pop()
+        weight += (path + (len(one) if isinstance(one, str) else 0)) // _CHARACTERS
+        weight += len(one) if isinstance(one, dict | list | tuple) else 0
+        if weight > MOST_WEIGHT:
+            return True
+        if isinstance(one, dict):
+            ahead += ((inner, path + len(key)) for key, inner in one.items())
+        elif isinstance(one, list | tuple):
+            ahead += ((inner, path) for inner in one)
+    return False
+
+
+def _first_fault(name: str, value: Any) -> Fault:
+    try:
+        _validator(name, _retrieve_terse).validate(value)
+    except jsonschema_rs.ValidationError as error:
+        fault = _within(error) if error.kind.name == "not" else next(_faults([error]))
+        return Fault(fault.path[:_TEXT_LIMIT], None, fault.expected[:_TEXT_LIMIT], fault.message[:_TEXT_LIMIT])
+    raise AssertionError(f"the terse form of the schema {name} allows more than the schema")
+
+
+def _within(error: jsonschema_rs.ValidationError) -> Fault:
+    """Ask the true schema about a part that fits none of its alternatives, if that part is light."""
+    if _is_heavy(error.instance):
+        return _fault(error.instance_path, error.instance, "a smaller value, of a form that the schema allows")
+    place = str(error.absolute_keyword_location).removeprefix(BASE_URI).replace(SUFFIX, "").removesuffix("/not")
+    inner, path = validate(place, error.instance)[0], json_path(error.instance_path)
+    return Fault(path + inner.path[1:], inner.found, inner.expected, path + inner.message[1:])
+
+
+def _terse(part: dict[str, Any]) -> dict[str, Any]:
+    """Negate alternatives twice. That means the same, but their error does not gather all faults of each."""
+    if forms := {key: part.pop(key) for key in ("anyOf", "oneOf", "not") if key in part}:
+        part["not"] = {"not": forms}
+    return part
+
+
+def _retrieve_terse(uri: str) -> Any:
+    return json.loads(json.dumps(_retrieve(uri)), object_hook=_terse)
+
+
 def _retrieve(uri: str) -> Any:
     return document(uri.removeprefix(BASE_URI).removesuffix(SUFFIX))
 
 
 @functools.cache
-def _validator(name: str) -> jsonschema_rs.Draft202012Validator:
+def _validator(name: str, retrieve: Callable[[str], Any] = _retrieve) -> jsonschema_rs.Draft202012Validator:
     file, _, pointer = name.partition("#")
     return jsonschema_rs.Draft202012Validator(
-        {"$ref": f"{BASE_URI}{file}{SUFFIX}#{pointer}"} if pointer else dict(document(file)),
+        {"$ref": f"{BASE_URI}{file}{SUFFIX}#{pointer}"} if pointer else dict(retrieve(file)),
         formats={
             "date-time": _is_moment,
             "mac": lambda text: bool(_MAC.fullmatch(text)),
@@ -166,7 +217,7 @@ def _validator(name: str) -> jsonschema_rs.Draft202012Validator:
         },
         validate_formats=True,
         ignore_unknown_formats=False,
-        retriever=_retrieve,
+        retriever=retrieve,
     )
 
 
@@ -198,7 +249,7 @@ def _unexpected(error: jsonschema_rs.ValidationError) -> Iterator[Fault]:
     allowed = f"only {', '.join(known)}" if known else "no field at all"
     for name in error.kind.value:
         path = json_path([*error.instance_path, name])
-        near = difflib.get_close_matches(name, known, 1)
+        near = difflib.get_close_matches(name[:_FOUND_LIMIT], known, 1)
         hint = f" (did you mean {near[0]!r}?)" if near else ""
         found = error.instance.get(name) if isinstance(error.instance, dict) else None
         yield Fault(path, found, allowed, f"{path}: unknown field {name!r}{hint}; allowed: {allowed}")

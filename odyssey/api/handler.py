@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from odyssey.api.accounting import carry_out, is_question, named
+from odyssey.api.forms import Forms
 from odyssey.api.inside import Inside
 from odyssey.api.method import Answer, Asked, Method, Params, Progress, Rpc, Scope, answers, methods_of
 from odyssey.api.publishing import EventRate, misuse
@@ -36,7 +37,7 @@ from odyssey.state.audit import calling
 from odyssey.state.store import FencedError, StoreError
 from odyssey.state.view import StateView
 from rdmp.handler import RpcHandler
-from rdmp.rpc import RpcError, check_call
+from rdmp.rpc import RpcError
 from rdmp.streams import Stream
 from rdmp.tls import Caller, Identity
 
@@ -142,6 +143,7 @@ class Api(RpcHandler):
         rate: EventRate,
     ) -> None:  # fmt: skip
         self._rate = rate
+        self._forms = Forms()
         self._recorder = recorder
         self._halt = halt
         self._scaling = scaling
@@ -197,7 +199,7 @@ class Api(RpcHandler):
         service, on = method, ""
         with calling(peer.subject, peer.address, peer.groups):
             try:
-                check_call(schema, method, params)
+                self._forms.check(peer.subject, schema, method, params)
                 service, on = named(method, params)
                 yield
             except RpcError as error:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import copy
+import itertools
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -307,3 +308,17 @@ async def test_why_a_call_was_refused_is_not_told_to_who_may_see_only_their_own(
         for call, told in (("my", "it was refused"), ("other", "if it is new")):
             with pytest.raises(RpcError, match=told):
                 await client.call("call.show", {"id": call})
+
+
+async def test_who_keeps_sending_wrong_calls_is_not_told_their_faults(
+    orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def faults(client: Client) -> int:
+        with pytest.raises(RpcError, match="not valid") as refused:
+            await client.call("node.list", {"platform": 1})
+        return len(refused.value.faults)
+
+    monkeypatch.setattr("time.thread_time", itertools.count(0, 10).__next__)
+    async with somebody(orchestra, "shop") as flooder, somebody(orchestra, "app") as other:
+        assert [await faults(one) for one in (flooder, flooder, other)] == [1, 0, 1]
+        assert await flooder.call("platform.list", {"platform": "shop"})

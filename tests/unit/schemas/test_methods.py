@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import importlib
 import pkgutil
+import tracemalloc
 from typing import Any
 
 import pytest
@@ -77,3 +78,38 @@ def test_a_method_without_a_schema_does_not_exist() -> None:
     with pytest.raises(RpcError, match="no method exec; known are brief, check, checkup, connections") as caught:
         check_call("agent-methods", "exec", {})
     assert caught.value.code == "unknown_method"
+
+
+MANY = [0] * 20_000
+
+
+def network(name: str = "app", **fields: Any) -> dict[str, Any]:
+    return {"platform": "shop", "networks": {name: {"image": "app:1", **fields}}}
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "path"),
+    [
+        ("odysseyd-methods#/properties/service.call", {"SYSServiceID": "addNode", "id": "a", "data": MANY}, "$.data"),
+        ("odysseyd-methods#/properties/node.list", {"more": MANY}, "$.more"),
+        ("odysseyd-methods#/properties/node.list", {"more": "a" * 2_000_000}, "$.more"),
+        ("platform", network(health={"type": "command", "command": MANY}), "$.networks.app.health"),
+        ("platform", network("a" * 10_000, command=MANY[:200]), "$.networks.aaa"),
+    ],
+)
+def test_a_huge_value_is_refused_briefly_by_its_first_fault(name: str, value: Any, path: str) -> None:
+    tracemalloc.start()
+    try:
+        faults = schemas.validate(name, value)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert len(faults) == 1 and faults[0].path.startswith(path) and len(str(faults)) < 3000
+    assert peak < 10 << 20
+
+
+def test_one_slip_at_the_end_of_a_huge_document_is_told_as_in_a_small_one() -> None:
+    small = network("z", health={"type": "tcp", "port": "80"})
+    many = {f"n{number}": {"image": "app:1", "command": ["a"] * 100} for number in range(200)}
+    (fault,) = schemas.validate("platform", {**small, "networks": many | small["networks"]})
+    assert fault.message == schemas.validate("platform", small)[0].message
