@@ -91,7 +91,8 @@ def volume_facts(volume: Mapping[str, Any], note: str | None, cluster: str) -> V
     """
     labels = volume.get("Labels") or {}
     if labels.get(CLUSTER) != cluster:
-        return VolumeFacts(volume["Name"].rpartition("-")[0], note)
+        node = volume["Name"].rpartition("-")[0]
+        return VolumeFacts(node, note if note and _may_be_of(node, note) else None)
     node = labels.get(NODE, "")
     # Agents of earlier versions did not label the network.
     network = labels.get(NETWORK) or note or only_network(node)
@@ -99,6 +100,12 @@ def volume_facts(volume: Mapping[str, Any], note: str | None, cluster: str) -> V
     return VolumeFacts(
         node, network, labels.get(PATH), labels.get(HOST), unfinished, labels.get(COPIED), labels.get(COPIED_AT)
     )
+
+
+def _may_be_of(node: str, network: str) -> bool:
+    """People write notes too. By a wrong one their copy would be another's, and its node begin empty elsewhere."""
+    stem, _, number = node.rpartition("-")
+    return not number.isdigit() or (network.count("/") == 1 and network.replace("/", "-") == stem)
 
 
 def _needed(spec: NodeSpec, image: Mapping[str, Any] | None) -> list[str]:

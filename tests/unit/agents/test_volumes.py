@@ -133,3 +133,18 @@ async def test_copies_take_the_place_of_what_a_node_has_lost_here_before(tmp_pat
     with patch.object(shelf, "all", return_value={"a-b-1-data": VolumeFacts("a-b-1", "a/b")}):
         await shelf.adopt("a-b-1-data")
     assert await shelf.expected() == {"a-b-1-data"}
+
+
+@pytest.mark.parametrize(
+    ("name", "note", "believed"),
+    [
+        ("shop-media-shared-1-data", "shop/media-shared", True),
+        ("shop-media-shared-1-data", "shop/app", False),
+        ("shop-media-shared-1-data", "shop/media", False),
+        ("shop-db-1-data", "shop-db", False),
+        ("shop-db-1-data", "shop/bd", False),
+        ("shop-db-set-up-0a1b", "shop/db", True),
+    ],
+)
+def test_a_note_that_cannot_be_true_does_not_make_a_copy_somebody_elses(name: str, note: str, believed: bool) -> None:
+    assert volume_facts({"Name": name}, note, "lab").network == (note if believed else None)
