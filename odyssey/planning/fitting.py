@@ -65,7 +65,7 @@ def successor_notes(state: Snapshot, keys: Iterable[str]) -> Iterator[str]:
 
 
 def return_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
-    """Tell, once for each host, of nodes with a volume that another inventory would not let start there again."""
+    """Tell, once for each host, of nodes with a volume that a change would not let start there again."""
     found = set(_shut_out(after)).difference(_shut_out(before))
     new = {host: (name, why) for host, name, why in sorted(found, reverse=True)}
     for host, (name, why) in sorted(new.items()):
@@ -73,6 +73,13 @@ def return_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
             f"{name} could not start again on {host}, where the data is: {why}; "
             "its updates wait, and after a power cut or host drain --stop-stateful it may stay away"
         )
+
+
+def label_notes(before: Snapshot, after: Snapshot, keys: Iterable[str]) -> Iterator[str]:
+    """The same for other `placement.labels` of networks: those replace no node, so only the next start shows it."""
+    pairs = ((before.network(key), after.network(key)) for key in keys)
+    if any(old and new and old.labels != new.labels for old, new in pairs):
+        yield from return_notes(before, after)
 
 
 def _shut_out(state: Snapshot) -> Iterator[tuple[str, str, str]]:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from odyssey.model.faults import fault, lack, network_path
 from odyssey.model.naming import homes_document
-from odyssey.model.platform import Network
+from odyssey.model.platform import Network, Platform
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 from odyssey.planning.builder import Builder
@@ -69,6 +69,25 @@ def require_near(snapshot: Snapshot, network: Network) -> None:
                 found = f"{share.volume} {reason.text if reason else f'on {home}'}"
                 expected = f"it on {node.host}, where {node.name} runs (odysseyctl volume move), or another name"
                 raise PlanRefused(fault(network_path(network.name, "volumes", path), found, expected))
+
+
+def require_no_heir(builder: Builder, before: Platform, wanted: Platform) -> None:
+    """Raises PlanRefused if a network comes that writes to the shared volume of one that goes.
+
+    That is what a new name looks like. New networks start first, so two databases would write into one folder.
+    """
+    now = builder.now
+    going = (one for name, one in before.networks.items() if name not in wanted.networks)
+    running = (one for one in going if now.nodes_of(one.key) or now.networks[one.key].count)
+    writers = {share: one.key for one in running for share in one.shares.values() if not share.read_only}
+    for name, network in wanted.networks.items():
+        for path, share in network.shares.items():
+            if share in writers and name not in before.networks and builder.counts[network.key]:
+                expected = (
+                    f"two applies, for {writers[share]}, which goes, still writes to it when {network.key} starts: "
+                    'first the old one with "min": 0, "count": 0 in "scale", or both if they may write at once'
+                )
+                raise PlanRefused(fault(network_path(name, "volumes", path), f"shared volume {share.name}", expected))
 
 
 def note_homes(builder: Builder, draft: Draft, starting: Iterable[tuple[NodeState, Network]]) -> None:

@@ -270,6 +270,7 @@ def volume_notes(before: Snapshot, after: Snapshot) -> Iterator[str]:
             else:
                 yield f'{image}: after an update or a repair new nodes begin without that data; name it in "volumes"'
     yield from _abandoned(before, after)
+    yield from _unmounted(before, after)
     yield from _inherited(before, after, known)
     yield from _away(before, after)
     yield from _held_up(before, after)
@@ -364,6 +365,15 @@ def _abandoned(before: Snapshot, after: Snapshot) -> Iterator[str]:
         if left:
             text = f"new nodes of {key} begin without what the old ones wrote to {listed(sorted({*left.values()}))}"
             yield f'{text}, which "volumes" does not name; it stays in {listed(sorted(left))}'
+
+
+def _unmounted(before: Snapshot, after: Snapshot) -> Iterator[str]:
+    """Paths that lose a shared volume or one of NFS by another revision. A program may write there all the same."""
+    for key, rollout in sorted(after.rollouts.items()):
+        new = after.made(key, rollout.wanted) if rollout.wanted != before.rollout(key).wanted else None
+        if new and (old := before.made(key)) and (paths := sorted({*old.shares, *old.nfs} - covered(new))):
+            text = f"new nodes of {key} have no volume at {listed(paths)}"
+            yield f"{text}: they do not find there what the old ones did, and what they write there may go with them"
 
 
 def _left_behind(starting: Iterable[NodeState], after: Snapshot, known: Mapping[At, Volume]) -> dict[str, list[str]]:

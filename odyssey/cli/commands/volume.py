@@ -15,6 +15,7 @@ from odyssey.cli.exits import Exit, Failure
 from odyssey.cli.submit import CallOptions, call_options, carry_out, finish, submit
 from odyssey.cli.table import Column
 from odyssey.cli.text import plural, since, size
+from odyssey.model.naming import SHARED
 from rdmp.texts import similar
 
 _VOLUMES = (
@@ -102,6 +103,9 @@ def move(app: App, /, node: str, host: str, platform: str | None, **options: Any
     found = {(item["platform"], item["network"]) for item in known if item["node"] == node and item["network"]}
     if not found:
         meant = similar(node, {item["node"] for item in known})
+        near = {item["node"] for item in known if node.startswith(f"{item['platform']}-")}
+        if shared := sorted(name for name in near if name.endswith(f"{SHARED}-1")):
+            meant = f"; shared volumes move by names of their own: {', '.join(shared)}"
         raise Failure(f"no volume is of a node {node} (odysseyctl volume ls){meant}", Exit.REFUSED)
     if len(found) > 1:
         raise Failure(f"several platforms have volumes of a node {node}: say which by --platform", Exit.REFUSED)

@@ -143,10 +143,12 @@ class SharedHomeGoal(Goal):
         if source == self.host:
             return ()
         volumes = _volumes(now, share.key, share.node, [share.volume], source)
+        networks = sharers(now, self.platform)
         if users := sharing(now, volumes[share.volume], held=False):
             way = "odysseyctl network scale NETWORK 0 for each, and let any odysseyctl run there end"
+            if kept := [one.key for one in networks if one.key in users and one.scale.min]:
+                way = f'apply {listed(kept)} with "min": 0 in "scale", then {way}'
             raise PlanRefused(fault(f"{_NODE}.name", share.node, f"a volume without nodes of {listed(users)}: {way}"))
-        networks = sharers(now, self.platform)
         _require_target(now, share.key, share.node, volumes, self.host, [one.labels for one in networks])
         paths = {name: volume.path for name, volume in volumes.items()}
         copy = CopyStep(share.node, share.key, paths, source, now.holdings[source].exchange or "", self.host)

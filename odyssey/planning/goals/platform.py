@@ -22,7 +22,7 @@ from odyssey.model.snapshot import Snapshot
 from odyssey.planning.builder import ALL_PLATFORMS, Builder
 from odyssey.planning.counts import ceilings, doubts, present
 from odyssey.planning.documents import intent
-from odyssey.planning.fitting import require_room, successor_notes, surge_notes
+from odyssey.planning.fitting import label_notes, require_room, successor_notes, surge_notes
 from odyssey.planning.goals.goal import Goal
 from odyssey.planning.goals.hosts import fence
 from odyssey.planning.image_notes import image_notes
@@ -32,7 +32,7 @@ from odyssey.planning.nodes import grow, keep_standby, keys_of, network_tiers, r
 from odyssey.planning.operations import ADD, RETIRE, Draft, listed
 from odyssey.planning.reshape import between, losing, store_platform
 from odyssey.planning.revise import gains_service, replaced, to_replace
-from odyssey.planning.sharing import require_near
+from odyssey.planning.sharing import require_near, require_no_heir
 from odyssey.planning.steps import Change, Fetch, PlanRefused, WatchStep
 from odyssey.planning.targets import Lineup, Target, beyond, lineup, newcomers, to_count, to_lineup
 from odyssey.planning.touched import ahead
@@ -67,6 +67,7 @@ class ApplyGoal(Goal):
         rolling = to_replace(builder, wanted)
         leaving: list[Network] = []
         if before is not None:
+            require_no_heir(builder, before, wanted)
             locks.update(map(network_document, keys_of(before)))
             leaving = [network for name, network in before.networks.items() if name not in wanted.networks]
             if rolling:
@@ -317,6 +318,7 @@ def _watch(builder: Builder, start: Snapshot, keys: Iterable[str]) -> None:
     """Let a plan wait for the updates of networks. Raises PlanRefused where room lacks; a way back is always tried."""
     rollouts = {key: builder.now.rollout(key) for key in keys}
     require_room(start, builder.now, [key for key in rollouts if key not in builder.revisions])
+    builder.notes += label_notes(start, builder.now, rollouts)
     if watched := {key: rollout.to for key, rollout in rollouts.items() if rollout.active}:
         builder.notes += [*surge_notes(builder.now, watched), *successor_notes(builder.now, watched)]
         builder.wait(WatchStep(watched))

@@ -161,3 +161,9 @@ def test_orphans_beside_a_name_removes_nothing(ctl: Ctl, daemon: FakeDaemon) -> 
 def test_an_empty_platform_does_not_mean_all(ctl: Ctl, daemon: FakeDaemon) -> None:
     assert "--platform is empty" in ctl("volume", "rm", "--unused", "--orphans", "--yes", "--platform", "").stderr
     assert not daemon.calls
+
+
+def test_a_move_of_a_node_that_only_shares_suggests_no_database(ctl: Ctl, daemon: FakeDaemon) -> None:
+    daemon.answers["volume.list"] = {"volumes": [*VOLUMES, held("h1", "shop-media-shared-1-data")]}
+    told = ctl("volume", "move", "shop-up-1", "h2").stderr
+    assert "shop-media-shared-1" in told and "shop-db" not in told

@@ -267,3 +267,53 @@ def test_a_volume_ties_again_when_the_update_that_dropped_it_has_failed() -> Non
     world.wish(scale_network("shop", "web", 1))
     Cluster(world, breaks=lambda goal: goal.revision == 2).settle(10)
     assert world.state.ties("shop/web") == {"shop-web-1": "h1"}
+
+
+WRITES = gallery()["networks"]["app"]["volumes"]
+
+
+def renamed(old: str, **more: Any) -> Json:
+    document = gallery(**more)
+    document["networks"]["new"] = network(4, count=1, volumes=document["networks"].pop(old)["volumes"])
+    return document
+
+
+@pytest.mark.parametrize("web", [{}, {"environment": {"NEW": "1"}}])
+def test_a_renamed_network_does_not_write_beside_its_old_nodes(web: Json) -> None:
+    assert "shop/app, which goes, still writes" in refused(serving(), apply_platform(renamed("app", **web)))
+
+
+@pytest.mark.parametrize("first", [{"app": network(1, count=0, volumes=WRITES)}, renamed("app")["networks"]])
+def test_two_applies_rename_a_network_that_writes(first: Json) -> None:
+    world = serving()
+    world.wish(apply_platform(platform(gallery()["networks"] | first)))
+    world.wish(apply_platform(renamed("app")))
+    assert world.state.admitted("shop/new") and not world.state.nodes_of("shop/app")
+
+
+def test_one_apply_renames_a_network_that_only_reads() -> None:
+    assert told(serving().wish(apply_platform(renamed("web"))))[MEDIA] == "~ found on h2"
+
+
+@pytest.mark.parametrize("name", ["app", "web"])
+@pytest.mark.parametrize("zone", ["z2", "z3"])
+def test_a_plan_warns_of_labels_that_the_host_of_the_data_lacks(name: str, zone: str) -> None:
+    document = gallery()
+    document["networks"][name]["placement"] = {"labels": {"zone": zone}}
+    notes = " ".join(serving().wish(apply_platform(document)).notes)
+    assert (f"shop-{name}-1 could not start again on h2" in notes) == (zone == "z3")
+
+
+@pytest.mark.parametrize("path", ["/media", "/medai"])
+def test_a_plan_warns_when_a_path_loses_its_shared_volume(path: str) -> None:
+    document = gallery()
+    document["networks"]["app"].update(volumes={path: {"shared": "media"}, "/data": {}}, environment={"NEW": "1"})
+    notes = " ".join(serving().wish(apply_platform(document)).notes)
+    assert ("shop/app have no volume at /media" in notes) == (path == "/medai")
+
+
+def test_the_way_to_move_it_is_no_command_that_the_least_count_forbids() -> None:
+    world, document = serving(), gallery()
+    document["networks"]["web"]["scale"]["min"] = 1
+    world.wish(apply_platform(document))
+    assert 'apply shop/web with "min": 0' in refused(world, MOVE)
