@@ -43,7 +43,6 @@ class Answers:
     ) -> None:  # fmt: skip
         """At most `parallel` commands run in containers at once."""
         self.briefs = Briefs(driver)
-        self.ended: set[str] = set()  # nodes whose program had ended when the engine was last asked
         self._images = images
         self._copies = copies
         self._sampler = sampler
@@ -129,10 +128,7 @@ class Answers:
         }
 
     def _healths(self) -> Json:
-        """Tell how the committed nodes are, and which others have ended: after a lost journal nobody starts those."""
-        nodes = {name: self._health(name) for name in self._table.names()}
-        ended = sorted(self.ended - nodes.keys())
-        return {"nodes": nodes, **({"ended": ended} if ended else {})}
+        return {"nodes": {name: self._health(name) for name in self._table.names()}}
 
     def _health(self, name: str) -> Json:
         """Tell how a committed node is, without asking anybody."""

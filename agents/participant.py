@@ -405,7 +405,6 @@ class AgentParticipant(Participant):
         """
         await self._driver.tidy()
         found = await self._driver.nodes()
-        self._answers.ended = {name for name, facts in found.items() if facts.state == "exited"}
         for name, facts in found.items():
             if self._stops.has(name, facts.tx):
                 await self._stop_late(name)

@@ -233,7 +233,7 @@ class Decider:
             unwarned=self._unwarned(state, seen, now), lent=lent, stepped=time.time() - self._now(),
             new=frozenset(state.networks.keys() - self._ran), unsettled=self.unsettled(),
             outages=outages(self._outlook) if self._outlook is not None else {}, doomed=self._engine.doomed(),
-            ended=frozenset(name for name in unkept if name in self._hosts.ended[state.nodes[name].host]),
+            ended=self._hosts.unkept.ended(state, unkept),
         )  # fmt: skip
 
     def _unwarned(self, state: Snapshot, seen: Mapping[str, NodeSeen], now: float) -> dict[str, float]:

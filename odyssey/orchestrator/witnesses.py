@@ -15,6 +15,7 @@ from odyssey.deciding.places import Switching, given_up, switching
 from odyssey.model.naming import CONTROLLER
 from odyssey.model.sight import Sight
 from odyssey.orchestrator.questions import Questions, each
+from odyssey.orchestrator.unkept import Unkept
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
 from rdmp.rpc import RpcError, RpcTimeout
@@ -58,8 +59,7 @@ class Witnesses:
         self._unanswered: Counter[str] = Counter()
         self._cut: dict[str, tuple[float, str]] = {}  # since when, and how that is known
         self._next_look = 0.0
-        self.ended: dict[str, Sequence[str]] = {}
-        """By host, the nodes that have ended there and that its agent does not know, as it told last."""
+        self.unkept = Unkept(questions, changed)
         self.switching = Switching()
         """What `lost` has just seen of the switches of racks and sites."""
         self.started = asyncio.get_running_loop().time()
@@ -94,7 +94,6 @@ class Witnesses:
         except RpcError:
             return None  # it is away by now, or of the version before
         self._unanswered.pop(host, None)
-        self.ended[host] = answer.get("ended", ())
         nodes: Mapping[str, Any] = answer["nodes"]
         return nodes
 

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 from tests.integration.orchestra import INVENTORY, Json, Orchestra, Recorder
 from tests.unit.planning.worlds import network, platform
@@ -12,9 +11,10 @@ from tests.waiting import until
 
 
 class Host(Recorder):
-    async def call(self, method: str, params: Json, progress: Any) -> Json:
-        answer = await super().call(method, params, progress)
-        return {**answer, "ended": ["shop-db-1"]} if method == "health" else answer
+    async def observe(self) -> Json:
+        told = await Recorder(self.name, nodes=frozenset({"shop-db-1", "shop-db-2"})).observe()
+        told["nodes"]["shop-db-1"]["state"] = "exited"
+        return told
 
 
 async def test_a_node_that_has_ended_is_made_anew_in_its_place_and_one_that_runs_stays(tmp_path: Path) -> None:

@@ -12,5 +12,7 @@ async def test_an_agent_tells_which_unknown_nodes_have_ended_and_removes_none() 
     stage = Stage(driver := FakeDriver())
     driver.standing |= {"shop-app-1": NodeFacts("exited", tx="t1"), "shop-app-2": NodeFacts("running", tx="t1")}
     await stage.participant.restorer.restore()
-    assert await stage.participant.call("health", {}, AsyncMock()) == {"nodes": {}, "ended": ["shop-app-1"]}
+    assert await stage.participant.call("health", {}, AsyncMock()) == {"nodes": {}}
+    told = (await stage.participant.call("nodes", {}, AsyncMock()))["nodes"]
+    assert {name: one["state"] for name, one in told.items()} == {"shop-app-1": "exited", "shop-app-2": "running"}
     assert len(driver.standing) == 2
