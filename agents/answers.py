@@ -144,6 +144,7 @@ class Answers:
             "told": self.briefs.told(node.spec, node.tx) if node is not None else "",
             "draining": node is not None and node.spec.neighbours.get("draining", False),
             "unaware": untellable or self._driver.is_unaware(name),
+            **({"cold": True} if self._table.is_cold(name) else {}),
         }
 
     async def _checkup(self, params: Json) -> Json:

@@ -405,6 +405,7 @@ class AgentParticipant(Participant):
         """
         await self._driver.tidy()
         found = await self._driver.nodes()
+        self._table.found(name for name, facts in found.items() if facts.state == "running")
         for name, facts in found.items():
             if self._stops.has(name, facts.tx):
                 await self._stop_late(name)

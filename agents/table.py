@@ -82,6 +82,7 @@ class NodeTable:
     def __init__(self) -> None:
         self._committed: dict[str, Committed] = {}
         self._stopping: set[str] = set()
+        self._cold: set[str] | None = None  # until the engine has first told what runs
         self._seen: dict[str, Seen] = {}
         self._mishaps: dict[str, Mishap] = {}
         self._deaths: dict[str, deque[float]] = {}
@@ -131,6 +132,7 @@ class NodeTable:
         """Note that a node has gone."""
         self._committed.pop(name, None)
         self._stopping.discard(name)
+        self._warm(name)
         self._seen.pop(name, None)
         self._mishaps.pop(name, None)
         self._deaths.pop(name, None)
@@ -184,3 +186,18 @@ class NodeTable:
         """Note what was found of a committed node at a time of the event loop."""
         if name in self._committed:
             self._seen[name] = seen.after(self.seen(name), now)
+        if seen.healthy:
+            self._warm(name)
+
+    def found(self, running: Iterable[str]) -> None:
+        """Note which nodes the engine runs; only the first time counts."""
+        if self._cold is None:
+            self._cold = self._committed.keys() - running
+
+    def is_cold(self, name: str) -> bool:
+        """Tell whether a node did not run when this agent began, as after a boot, and has not been healthy since."""
+        return name in (self._cold or ())
+
+    def _warm(self, name: str) -> None:
+        if self._cold:
+            self._cold.discard(name)

@@ -29,7 +29,8 @@ class NodeSeen:
     `healthy` is None while nobody looked; it has been so for `seconds`. `failures` are its bad checks in a row,
     `deaths` how often its program ended lately. `reason` says what is wrong. `told` names the content of its neighbours
     file, and `draining` is whether that says so; None if the agent does not tell. `unaware`: its last onChange has not
-    succeeded, or the next one cannot, or that file could not be written.
+    succeeded, or the next one cannot, or that file could not be written. `cold`: it did not run when its agent began,
+    and has not been healthy since.
     """
 
     healthy: bool | None = None
@@ -40,6 +41,7 @@ class NodeSeen:
     told: str = ""
     draining: bool | None = None
     unaware: bool = False
+    cold: bool = False
 
 
 _UNSEEN = NodeSeen()
@@ -140,6 +142,10 @@ class Outlook:
         seen = self.seen.get(node.name, _UNSEEN)
         cut = self.state.cut.get(node.host)
         return replace(seen, healthy=False, seconds=0.0, reason=cut) if cut is not None else seen
+
+    def fell_with_host(self, node: NodeState) -> bool:
+        """Whether a node is down for a reason that says nothing of its revision."""
+        return node.name in self.ended or self.sees(node).cold
 
     def served(self, node: NodeState) -> float:
         """For how many seconds a node has been healthy in its phase, 0 if it is not, or nobody tells."""

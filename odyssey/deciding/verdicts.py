@@ -50,6 +50,8 @@ def verdict(outlook: Outlook, node: NodeState) -> Verdict:
     if node.name in outlook.ended and node.host not in outlook.unsettled:
         return Verdict(Kind.GONE, f"its program has ended, and the agent of {node.host} does not know it any more")
     seen = outlook.sees(node)
+    if seen.cold and network is not None and _others_went_on(outlook, node, network):
+        return Verdict(Kind.GONE, f"it was down when the agent of {node.host} came back, and others serve")
     ends = f", although it ended {plural(seen.deaths, 'time')} in a minute" if seen.deaths else ""
     trouble = ailment(seen, network) if network is not None else None
     if trouble is not None and network is not None:
@@ -59,6 +61,18 @@ def verdict(outlook: Outlook, node: NodeState) -> Verdict:
             return Verdict(Kind.LEAVE if _may_recover(outlook, node, network) else Kind.GONE, trouble)
         trouble = f"{trouble}; but {excuse}"
     return _leaves(outlook, node, network) or Verdict(Kind.KEEP, trouble or f"as wanted{ends}")
+
+
+def _others_went_on(outlook: Outlook, node: NodeState, network: Network) -> bool:
+    """Whether a node that is starting again only takes requests from one that has served all the while.
+
+    So after a power cut of everything the fastest does not push the others out. Data, and a vote in a cluster, are
+    back sooner if their node is left to start.
+    """
+    seen = outlook.sees(node)
+    if node.phase != ADMITTED or seen.healthy is not False or network.stateful or network.clustered:
+        return False
+    return any(one.healthy and one.seconds > seen.seconds for one in map(outlook.sees, _admitted(outlook, network)))
 
 
 def _cut_off(outlook: Outlook, node: NodeState, network: Network | None) -> Verdict:

@@ -343,7 +343,7 @@ class Decider:
                 return self._unready(decision, *unfit)
             state = self._view.state()
             ill = [state.nodes[name] for name in decision.ill if name in state.nodes]
-            ill = [node for node in ill if node.name not in outlook.ended or not state.rollout(node.key).active]
+            ill = [node for node in ill if not outlook.fell_with_host(node) or not state.rollout(node.key).active]
             away = self._missing(decision)
             answer = await self._engine.pursue(decision.goal, decision.reason, SUBJECT)
             self._setbacks.ended(decision, answer, self._now())
@@ -462,7 +462,7 @@ class Decider:
 
 
 _Placing = StartGoal | TaskGoal | MakeWayGoal
-_TOLD = ("healthy", "seconds", "failures", "deaths", "reason", "told", "draining", "unaware")
+_TOLD = ("healthy", "seconds", "failures", "deaths", "reason", "told", "draining", "unaware", "cold")
 
 
 def _uses(state: Snapshot) -> tuple[object, ...]:

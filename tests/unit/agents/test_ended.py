@@ -16,3 +16,18 @@ async def test_an_agent_tells_which_unknown_nodes_have_ended_and_removes_none() 
     told = (await stage.participant.call("nodes", {}, AsyncMock()))["nodes"]
     assert {name: one["state"] for name, one in told.items()} == {"shop-app-1": "exited", "shop-app-2": "running"}
     assert len(driver.standing) == 2
+
+
+async def test_a_node_that_was_down_at_the_start_is_cold_until_it_has_been_healthy() -> None:
+    async def cold(*unhealthy: str) -> list[str]:
+        driver.unhealthy = set(unhealthy)
+        await stage.participant.restorer.restore()
+        told = await stage.participant.call("health", {}, AsyncMock())
+        return [name for name, one in told["nodes"].items() if one.get("cold")]
+
+    stage, both = Stage(driver := FakeDriver()), ("shop-app-1", "shop-app-2")
+    for name in both:
+        await stage.add(name, name)
+    driver.standing["shop-app-1"] = NodeFacts("exited")
+    assert await cold(*both) == ["shop-app-1"]
+    assert await cold() == await cold(*both) == []
