@@ -24,7 +24,11 @@ def readdressed(state: Snapshot, agents: Mapping[str, Member], now: str) -> tupl
     """The state in which such nodes are replaced, and what people should know of it."""
     notes = []
     for key in sorted(state.networks):
-        if deaf := [node for node in state.nodes_of(key) if _is_deaf(state, node, agents)]:
+        for node in state.standby(key):
+            if _is_deaf(state, node, agents):  # nobody needs it yet, so it takes no update to replace it
+                state = state.folded({naming.node_document(node.name): replace(node, phase=DRAINING).document()})
+                notes.append(f"the standby node {node.name} lacks the service address of {key}, and is replaced")
+        if deaf := [node for node in state.admitted(key) if _is_deaf(state, node, agents)]:
             rollout = state.rollout(key)
             if not rollout.active:
                 state = state.folded(_restart(state, key, now))
@@ -40,7 +44,7 @@ def readdressed(state: Snapshot, agents: Mapping[str, Member], now: str) -> tupl
 def _is_deaf(state: Snapshot, node: NodeState, agents: Mapping[str, Member]) -> bool:
     network = state.network(node.key)
     held = agents.get(node.host, Member()).documents.get(naming.node_document(node.name))
-    if network is None or network.service is None or held is None or node.phase == DRAINING:
+    if network is None or network.service is None or held is None:
         return False
     return not {*network.service.addresses().values()} <= {*held["spec"].get("serviceAddresses", ())}
 

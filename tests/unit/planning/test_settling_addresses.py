@@ -13,7 +13,7 @@ from tests.unit.deciding.cluster import Cluster
 from tests.unit.deciding.test_gaining import served
 from tests.unit.planning.test_settling import goes_on, members, settled
 from tests.unit.planning.wishes import apply_platform
-from tests.unit.planning.worlds import World, running, shop
+from tests.unit.planning.worlds import Json, World, network, platform, running, service, shop
 
 
 def lose(world: World, name: str) -> Snapshot:
@@ -33,6 +33,17 @@ def test_nodes_that_started_without_it_are_replaced(name: str) -> None:
     assert back.revisions(name) == {2} and "until its nodes have been replaced" in str(found.notes)
     assert not replaced(back.world.state, old.platforms["shop"])
     assert not settled(old, members(world))[0].rollout(f"shop/{name}").active
+
+
+@pytest.mark.parametrize("more", [{}, {"stateful": {"volume": "/a"}}])
+def test_a_standby_node_without_it_is_replaced_alone(more: Json) -> None:
+    world = running(platform({"app": network(1, count=2, standby=1, **service(1), **more)}))
+    (deaf,), heard = world.state.standby("shop/app"), members(world)
+    del heard[deaf.host].documents[f"node/{deaf.name}"]["spec"]["serviceAddresses"]
+    state, _ = settled(world.state, heard, adopt=False)
+    (back := goes_on(world, state)).settle()
+    assert back.world.state.admitted("shop/app") == world.state.admitted("shop/app")
+    assert f"retire {deaf.name}" in str(back.story) and len(back.world.state.standby("shop/app")) == 1
 
 
 def test_an_update_that_is_paused_stays_so() -> None:
