@@ -16,9 +16,10 @@ from agents.control import Topologies
 from agents.dials import Dials
 from agents.docker.copies import Copies
 from agents.docker.images import Images
-from agents.driver import HostDriver, HostUnreachable, NodeError, NodeFacts, NodeFault, NodeHeld, NodeSilent
+from agents.driver import HostDriver, HostUnreachable, NodeError, NodeFacts, NodeFault, NodeSilent
 from agents.exits import OUT_OF_MEMORY, advice_for
 from agents.health import Overdue, Probe, Unhealthy, other_ports, until_healthy
+from agents.held import when_free
 from agents.metrics import MetricSource
 from agents.metrics.meter import EndpointLimits
 from agents.metrics.sampler import Sampler
@@ -38,7 +39,6 @@ from schemas import SchemaError
 
 Json = Mapping[str, Any]
 NAME_WAIT = 10.0  # seconds that a node waits until an aborted transaction has let go of its name
-NAME_POLL = 0.1
 PREFER_KEY = "agent/prefer"  # state document: the NICs that nodes leave alone
 LEFT_PREFIX = "left/"  # state documents: where the volumes of a node have moved, for a restored store
 LOG_LINES = 20  # of a node that does not start, in the refusal
@@ -195,17 +195,7 @@ class AgentParticipant(Participant):
         return {name: task.result() for name, task in tasks.items()}
 
     async def _start(self, spec: NodeSpec, tx: str) -> Json:
-        """Start a node; while an aborted transaction is still letting go of its name, wait for that."""
-        loop = asyncio.get_running_loop()
-        end = loop.time() + NAME_WAIT
-        while True:
-            try:
-                async with self._table.locked(spec.node):
-                    return await self._start_now(spec, tx)
-            except NodeHeld:
-                if loop.time() > end:
-                    raise
-            await asyncio.sleep(NAME_POLL)
+        return await when_free(self._driver, self._table, spec.node, NAME_WAIT, lambda: self._start_now(spec, tx))
 
     async def _start_now(self, spec: NodeSpec, tx: str) -> Json:
         loop = asyncio.get_running_loop()

@@ -3,6 +3,8 @@ from __future__ import annotations
 
 from unittest.mock import AsyncMock
 
+import pytest
+
 from agents.driver import NodeFacts
 from tests.unit.agents.fake_driver import FakeDriver
 from tests.unit.agents.test_participant import Stage
@@ -31,3 +33,11 @@ async def test_a_node_that_was_down_at_the_start_is_cold_until_it_has_been_healt
     driver.standing["shop-app-1"] = NodeFacts("exited")
     assert await cold(*both) == ["shop-app-1"]
     assert await cold() == await cold(*both) == []
+
+
+async def test_an_ended_node_of_a_forgotten_transaction_gives_way(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("agents.participant.NAME_WAIT", 0.02)
+    stage = Stage(driver := FakeDriver())
+    driver.standing["shop-app-3"] = NodeFacts("exited", tx="forgotten")
+    await stage.add("t1")
+    assert driver.standing["shop-app-3"].tx == "t1" and not driver.spared

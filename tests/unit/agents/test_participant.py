@@ -210,7 +210,7 @@ async def test_a_cancelled_prepare_ends_its_starts(stage: Stage) -> None:
 
 
 async def test_a_held_name_is_waited_for_and_then_refused(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("agents.participant.NAME_POLL", 0.001)
+    monkeypatch.setattr("agents.held.NAME_POLL", 0.001)
     monkeypatch.setattr("agents.participant.NAME_WAIT", 0.02)
     stage.driver.standing["shop-app-3"] = NodeFacts("running", "c", "s", None, "t0")
     with pytest.raises(Refused, match="belongs to transaction t0"):
