@@ -198,7 +198,10 @@ async def test_a_rotation_of_the_ca_is_told_and_waits_for_the_whole_inventory(sh
     assert "phase trust" in (await alarms(shop))["renewal/ca"]
 
 
-async def test_a_role_confined_to_a_platform_sees_its_nodes_alone(shop: Orchestra) -> None:
+async def test_a_role_confined_to_a_platform_sees_its_nodes_alone(
+    shop: Orchestra, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("odyssey.orchestrator.unkept.Unkept.ended", lambda *_: frozenset())  # or it may be repaired
     files = shop.authority.issue("publisher", "sam", shop.folder / "sam")
     node = next(iter(shop.members["h1"].nodes))
     shop.members["h1"].nodes -= {node}
