@@ -305,7 +305,7 @@ KEYS: Mapping[str, Rule] = {
     "pids_limit": _limit(cannot('"ulimits": {"nproc": N} limits the processes of a user')),
     "platform": needless("a host runs what its processor can; say placement where hosts differ"),
     "ports": _ports,
-    "post_start": cannot("begin the command with it, or build an entry point into the image"),
+    "post_start": cannot("begin the command with it; a chown of volumes as root is done once, see docs/compose.md"),
     "pre_start": _pre_start,
     "pre_stop": cannot("catch the stop signal in the program, or in an entry point"),
     "privileged": _privileged,

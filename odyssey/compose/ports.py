@@ -32,8 +32,8 @@ _NO_CODE = re.compile(
 """Options of COPY, and files and folders of settings, keys or first data."""
 _OWN = re.compile(r"(?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1?\]|://\+):(\d{2,5})(?!\d)")
 _LABEL = re.compile(r"loadbalancer\.server\.port=(\d+)")
-_OPTIONAL = ("22/tcp", "443/tcp", "8443/tcp", "2345/tcp", "5005/tcp", "5678/tcp", "5858/tcp", "9229/tcp")
-"""Ports that files publish though nothing may listen: SSH, TLS, and the debuggers of Go, Java, Python and Node.js."""
+_OPTIONAL = ("20/tcp", "22/tcp", "443/tcp", "8443/tcp", "2345/tcp", "5005/tcp", "5678/tcp", "5858/tcp", "9229/tcp")
+"""Ports that files publish though nothing may listen: FTP's data, SSH, TLS, debuggers of Go, Java, Python, Node.js."""
 _OF_A_LEADER = ("2888/tcp", "3888/tcp")
 """Of ZooKeeper: only the leader opens the first, and a single server neither."""
 

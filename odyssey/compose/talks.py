@@ -9,7 +9,7 @@ service with a port that nobody is known to use is opened to those around it, an
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from odyssey.compose.draft import Draft
@@ -163,10 +163,11 @@ def _named(draft: Draft, drafts: Mapping[str, Draft]) -> Iterator[Mention]:
         if name == draft.name:
             continue
         names = [*names_of(other), *(alias for alias, target in aliases.items() if target == name)]
-        for where, port in mentions(draft, names):
+        # An env_file that all share gives a database such words as FLASK_APP=app.
+        theirs = other.service["environment"]
+        for where, port in mentions(draft, names, shared=theirs if stores(draft) and not stores(other) else ()):
             yield Mention(name, port, where)
         yield from (Mention(name, port, where) for where, _, port in through_host(draft, other))
-        theirs = other.service["environment"]
         if theirs.get("VIRTUAL_HOST") and _proxies(draft, other):
             yield Mention(name, port_beside(theirs, "VIRTUAL_HOST"), f"the VIRTUAL_HOST of {name}")
 
@@ -188,15 +189,21 @@ def through_host(draft: Draft, other: Draft) -> Iterator[tuple[str, str, int]]:
                 yield where, f"{host}:{port}", published[str(port)]
 
 
-def mentions(draft: Draft, names: Sequence[str], only: str | None = None) -> Iterator[tuple[str, int | None]]:
-    """Where one of these names stands as a host, and with which port; `only` in this variable or text, as written."""
+def mentions(
+    draft: Draft, names: Sequence[str], only: str | None = None, *, shared: Container[str] = ()
+) -> Iterator[tuple[str, int | None]]:
+    """Where one of these names stands as a host, and with which port; `only` in this variable or text, as written.
+
+    In the variables of `shared` the bare name is not enough.
+    """
     pattern = host_pattern(names)
     for variable, value in draft.service["environment"].items():
         if only not in (None, variable):
             continue
         for port in _hosts(pattern, f"{variable}={value}"):
             yield f"its variable {variable}", port or port_beside(draft.service["environment"], variable)
-        if not _NO_HOST.search(variable) and set(names).intersection(re.split(r"[,;\s]+", value)):
+        bare = variable not in shared and not _NO_HOST.search(variable)
+        if bare and set(names).intersection(re.split(r"[,;\s]+", value)):
             yield f"its variable {variable}", port_beside(draft.service["environment"], variable)
     for where, text in draft.texts.items():
         if only in (None, where):

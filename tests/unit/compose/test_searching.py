@@ -58,3 +58,27 @@ def test_redmine_keeps_its_attachments() -> None:
 @pytest.mark.parametrize("site", ["curl -u my_app:$DB_PASSWORD x", "chown my_app:$PGID /x", "my_app:${TAG:-16}"])
 def test_no_password_or_other_number_becomes_a_port(site: str) -> None:
     assert "dependsOn" not in networks(PLAIN.replace("P: 8000", "DB_PASSWORD: 4711abc, PGID: 1000"), site=site)["web"]
+
+
+@pytest.mark.parametrize(
+    ("said", "image", "opened"),
+    [("FLASK_APP: a", "a", False), ("URL: 'http://a'", "a", True), ("S3_HOST: a", "a", True),
+     ("PRIMARY: a", "postgres", True)],
+)  # fmt: skip
+def test_a_bare_word_of_a_shared_env_file_lets_no_database_call_its_user(said: str, image: str, opened: bool) -> None:
+    shared = f"environment: {{{said}}}"
+    text = f"services:\n db: {{image: postgres, {shared}}}\n a: {{image: {image}, expose: [80], {shared}}}"
+    assert ("dependsOn" in networks(text)["db"]) is opened
+
+
+def test_health_does_not_ask_the_port_from_which_ftp_sends() -> None:
+    assert networks("services: {a: {image: a, ports: ['20-21:20-21']}}")["a"]["health"]["port"] == 21
+
+
+@pytest.mark.parametrize(
+    ("line", "told"),
+    [('userdb="ip=r password=hunter2"', True), ("static-auth-secret=hunter2", True), ("Server=x;Password=hu", True),
+     ('# userdb="ip=r password=hunter2"', False), ("connect(host=h, password=word)", False)],
+)  # fmt: skip
+def test_a_password_among_the_settings_of_a_connection_is_told(line: str, told: bool) -> None:
+    assert any("password seems" in step for step in made(PLAIN, site=line).report.steps) is told
