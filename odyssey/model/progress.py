@@ -68,7 +68,11 @@ class ProgressModel:
             "node": self._node, "message": self._message, "watch": self._watch, "fetch": self._fetch,
         }  # fmt: skip
         handler = handlers.get(str(message.get("kind")))
-        return [clean(line) for line in handler(message, now)] if handler else []
+        if handler is None:
+            return []
+        if message["kind"] != "message" and self.text.startswith("waiting for "):
+            self.text = ""  # nothing tells the end of a wait but that the call goes on
+        return [clean(line) for line in handler(message, now)]
 
     def _plan(self, message: Mapping[str, Any], now: float) -> list[str]:
         notes = [note for note in map(str, message.get("notes", [])) if note not in self.notes]

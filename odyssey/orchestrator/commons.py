@@ -155,8 +155,11 @@ class Commons:
     def _remedy(self, work: Work, names: frozenset[str]) -> str:
         """What helps a call that has waited in vain: to repeat it does not, if it is the cure of what it waits for."""
         for record in () if work.confined else self._view.unfinished():
-            blocks = record.state == "committed" and not names.isdisjoint(record.objects)
-            if blocks and (way := past_a_switch(record.id, record.state, record.awaited())):
+            if names.isdisjoint(record.objects):
+                continue
+            if record.state == "preparing":
+                return f"repeat later; if this mends what hangs there, odysseyctl tx abort {record.id} while it waits"
+            if record.state == "committed" and (way := past_a_switch(record.id, record.state, record.awaited())):
                 return f"repeat it when transaction {record.id} has ended; {way}"
         return "repeat later"
 

@@ -255,6 +255,16 @@ async def test_a_call_that_waits_names_no_other_platform(held: str, told: str | 
         await Commons(Mock(), locks, LIMITS, {}).wait(work, frozenset([held]), 0)
 
 
+@pytest.mark.parametrize("confined", [False, True])
+async def test_a_call_that_waits_behind_a_start_is_told_how_to_end_that(confined: bool) -> None:
+    locks, held = LockTable(frozenset), frozenset(["network/shop/db"])
+    locks.take(held, "first")
+    view = Mock(unfinished=lambda: [Mock(id="first.2", state="preparing", objects=held)])
+    with pytest.raises(RpcError) as busy:
+        await Commons(view, locks, LIMITS, {}).wait(Mock(confined=confined, own=False), held, 0)
+    assert ("odysseyctl tx abort first.2" in str(busy.value)) is not confined
+
+
 async def test_a_misspelt_name_is_guessed_only_for_those_who_may_see_the_right_one(orchestra: Orchestra) -> None:
     async with somebody(orchestra, "new") as client:
         for method, params in (("node.show", {"node": "bank-db-9"}), ("platform.show", {"platform": "new"})):

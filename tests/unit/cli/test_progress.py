@@ -206,3 +206,11 @@ def test_a_share_that_falls_since_a_further_image_begins_tells_of_what_it_is() -
         told = {"from": "h1", "done": 90 << 20, "size": size << 20}
         lines = model.apply({"kind": "fetch", "step": 1, "hosts": {"h2": told}}, 0)
     assert lines == ["step 1/1: h2 52% of 170 MiB from h1"]
+
+
+@pytest.mark.parametrize(("text", "stays"), [("waiting for platforms", False), ("h1 has refused", True)])
+def test_a_call_that_goes_on_does_not_say_that_it_waits(text: str, stays: bool) -> None:
+    model = ProgressModel()
+    for message in ({"kind": "message", "text": text}, PLAN, tx(1, "preparing")):
+        model.apply(message, 0)
+    assert model.text == (text if stays else "")
