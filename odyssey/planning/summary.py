@@ -285,6 +285,8 @@ def _rollouts(before: Snapshot, after: Snapshot) -> Iterator[Change]:
         text = f"revision {old} -> {new}, {plural(count, 'node')} to replace"
         if was.recipe == becomes.recipe:
             text += f": {_why_anew(was, becomes)}"
+        elif was.image != becomes.image:  # an undo, and the apply after it, change no document
+            text += f": image {was.image} -> {becomes.image}"
         yield Change("~", "rollout", key, text)
 
 

@@ -79,6 +79,16 @@ async def test_sites_racks_and_machines_hold_what_stands_in_them(browser: Browse
         assert tab.errors == []
 
 
+async def test_an_update_that_is_done_can_be_undone(browser: Browser, tmp_path: Path) -> None:
+    view = SIZES[20].view(1)
+    first, *others = view["networks"]
+    updated = {**first, "rollout": {**first["rollout"], "state": "done", "wanted": 2}}
+    async with staged(tmp_path, {**view, "networks": [updated, *others]}) as stage:
+        tab = await Tab.open(browser, stage.link)
+        await tab.go(f"now?pick=network/{first['network']}")
+        await tab.shows("#chosen", "Undo …")
+
+
 async def test_no_text_becomes_markup_and_no_address_breaks_it(browser: Browser, tmp_path: Path) -> None:
     evil = "<img src=x onerror=alert(1)>`<b>`"
     event = {"index": 1, "time": "2026-12-26T12:00:00Z", "topic": "a.b", "text": evil, "tx": evil}

@@ -74,6 +74,7 @@ export function rollout(state, act, {network: key, rollout: {state: stands, want
     ${stands === 'failed' ? 'failed and undone' : stands}; ${have} of ${plural(nodes, 'node')} have revision ${wanted}
     ${when(!over, () => html`<progress max=${nodes} value=${have} aria-label="Nodes that have it"></progress>`)}
     ${when(reason, () => html`<p>Why: ${reason}</p>`)} ${soft(by && !over && `Begun by ${by}.`)}
+    ${when(stands === 'done' && wanted > 1, () => html`<p class="buttons">${button('Undo', 'undoing')}</p>`)}
     ${when(!over && stands !== 'undoing', () => html`
       <p class="buttons">${stands === 'paused' ? button('Resume', 'resuming') : button('Pause', 'pausing')}
         ${button('Undo', 'undoing')}</p>`)}`;
