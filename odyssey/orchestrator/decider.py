@@ -33,9 +33,9 @@ from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.setbacks import Setbacks, lack_of
 from odyssey.orchestrator.steps import STALE_SECONDS
+from odyssey.orchestrator.successors import Successors
 from odyssey.orchestrator.witnesses import Witnesses
 from odyssey.planning.goals import MakeMachineGoal, MakeWayGoal, RemoveMachineGoal, StartGoal, StopAgainGoal, TaskGoal
-from odyssey.planning.steps import Fetch
 from odyssey.state.store import StoreError
 from odyssey.state.view import StateView
 from rdmp.hub import Hub
@@ -58,8 +58,6 @@ REST = 5
 """And so many times as long as the last decision took: in a large cluster looks leave the processor to the work."""
 REFUSED_SECONDS = 30.0
 """For how long it is told that there was no room."""
-FETCH_SECONDS = 600.0
-"""How long a host may take to get the images of nodes."""
 WORKS = 64
 """Decisions that are carried out at a time."""
 SINGLY = 30.0
@@ -77,7 +75,7 @@ class Decider:
         self, engine: Engine, view: StateView, questions: Questions, hub: Hub, leadership: Leadership, images: Images,
         couriers: Couriers, interval: float,
     ) -> None:  # fmt: skip
-        self._images, self._couriers = images, couriers
+        self._successors = Successors(questions, images, couriers)
         self._engine = engine
         self._leadership = leadership
         self._view = view
@@ -162,6 +160,7 @@ class Decider:
         now = asyncio.get_running_loop().time()
         self._rests = {subject: until for subject, until in self._rests.items() if until > now}
         due = [one for one in found.goals if one.subject not in self._works and one.subject not in self._rests]
+        due = [one for one in self._successors.staged(due) if one.subject not in self._rests]
         due = [one for one in due if not self._gives_way(one, outlook)]
         for decision in joined(outlook, due) if now >= self._singly else due:
             if len(set(self._works.values())) >= WORKS:
@@ -286,7 +285,8 @@ class Decider:
     @property
     def waits(self) -> Mapping[str, str]:
         """The same in words alone; where nothing hinders an update, the step that it is in."""
-        return self._engine.unfinished() | {key: one.text for key, one in self.hindrances.items()}
+        steps = self._successors.waits(self._view.state()) | self._engine.unfinished()
+        return steps | {key: one.text for key, one in self.hindrances.items()}
 
     @property
     def frozen(self) -> str | None:
@@ -339,8 +339,8 @@ class Decider:
     async def _pursue(self, decision: Decision, outlook: Outlook) -> None:
         wish = _wish(decision, self._view.state())
         try:
-            if (unfit := await self._unfit(decision)) is not None:
-                return self._unready(decision, *unfit)
+            if decision.successors:
+                return await self._prepare(decision)
             state = self._view.state()
             ill = [state.nodes[name] for name in decision.ill if name in state.nodes]
             ill = [node for node in ill if not outlook.fell_with_host(node) or not state.rollout(node.key).active]
@@ -360,7 +360,7 @@ class Decider:
                 self._removed(ill, decision.reason, outlook.since)
                 self._mended(decision)
         except RpcError as error:
-            of_start = not decision.successors or lack_of(error.faults)[1] is Cause.NO_RETURN
+            of_start = not isinstance(decision.goal, MakeWayGoal) or lack_of(error.faults)[1] is Cause.NO_RETURN
             if error.code == "refused" and of_start and isinstance(goal := decision.goal, _Placing):
                 self._refused[_revision(goal)] = Tries(1, self._now(), *lack_of(error.faults))
             elif error.code == "refused" and wish is not None:
@@ -380,23 +380,10 @@ class Decider:
                 del self._works[subject]
             self._news.set()
 
-    async def _unfit(self, decision: Decision) -> tuple[str, Cause] | None:
-        """Why those cannot start that shall take the place of nodes which have to stop before; None if they can."""
-        if decision.successors:
-            await self._couriers.provide(decision.successors)
-        for host, specs in decision.successors.items():
-            images = [Fetch(host, spec["imageId"], None) for spec in specs if spec["imageId"] is not None]
-            if failed := await self._images.bring(dict.fromkeys(images)):
-                return f"host {host}: {failed[host]}", Cause.OTHER
-            answer = await self._questions.ask(host, "check", {"nodes": specs}, FETCH_SECONDS)
-            if answer["reasons"]:
-                cause = Cause.OUT_OF_ORDER if answer.get("code") == OUT_OF_ORDER else Cause.OTHER
-                return f"host {host}: {'; '.join(answer['reasons'])}", cause
-        return None
-
-    def _unready(self, decision: Decision, reason: str, cause: Cause) -> None:
-        """Remember that a revision cannot take the place of what serves, which therefore goes on."""
-        if isinstance(goal := decision.goal, MakeWayGoal):
+    async def _prepare(self, decision: Decision) -> None:
+        """Remember if a revision cannot take the place of what serves, which therefore goes on."""
+        if isinstance(goal := decision.goal, MakeWayGoal) and (unfit := await self._successors.prepare(decision)):
+            reason, cause = unfit
             if cause is Cause.OUT_OF_ORDER:
                 self._refused[_revision(goal)] = Tries(1, self._now(), reason, cause)
             else:

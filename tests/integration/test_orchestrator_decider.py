@@ -270,6 +270,43 @@ async def test_an_update_waits_for_a_host_that_is_out_of_order(world: World, mon
     assert world.view.state().nodes["shop-db-1"].revision == 2 and not (await world.decider.look()).refused
 
 
+@pytest.mark.parametrize("meanwhile", ["undoRollout", "pauseRollout", "illness", "nothing"])
+async def test_whether_a_node_with_a_volume_stops_is_decided_when_the_image_has_come(
+    world: World, monkeypatch: pytest.MonkeyPatch, meanwhile: str
+) -> None:
+    nodes = {f"shop-db-{number}": {"healthy": True, "seconds": 99} for number in (1, 2)}
+    asked, come = asyncio.Event(), asyncio.Event()
+
+    async def bring(*_: Any) -> Json:
+        asked.set()
+        await come.wait()
+        return {}
+
+    def document(version: str) -> Json:
+        return platform({"db": network(1, count=2, stateful=STATEFUL, environment={"V": version}, update={"soak": 0})})
+
+    monkeypatch.setattr(world.participants, "ask", AsyncMock(return_value={"nodes": nodes, "reasons": []}))
+    await world.apply(document("1"))
+    calls = [asyncio.create_task(world.call("addPlatform", "rolling", {"document": document("2")}))]
+    await until(lambda: world.view.state().rollout("shop/db").active and not world.engine.locks.taken(), "the rollout")
+    monkeypatch.setattr(engine_world.Images, "bring", bring)
+    await world.decider.once()
+    await until(asked.is_set, "the transfer")
+    told, rollout = world.decider.waits, world.view.state().rollout("shop/db")
+    if meanwhile == "illness":
+        nodes["shop-db-2"]["healthy"] = False
+    elif meanwhile != "nothing":
+        calls.append(asyncio.create_task(world.call(meanwhile, "no", {"platform": "shop", "Network": {"name": "db"}})))
+        await until(lambda: world.view.state().rollout("shop/db") != rollout and not world.engine.locks.taken())
+    come.set()
+    await world.decider.idle()
+    await world.decide()
+    for call in calls:
+        call.cancel()
+    assert ("shop-db-1" in [one.name for one in world.view.state().admitted("shop/db")]) is (meanwhile != "nothing")
+    assert "image and secrets of revision 2" in told["shop/db"]
+
+
 def test_a_host_that_is_out_of_order_has_not_tried_a_revision() -> None:
     words = "host h1: it is out of order: this host has no NIC eth1"
     assert not _tried(Mock(kind="vote", participant="h1", reason="no NIC", detail={"code": "out_of_order"}))

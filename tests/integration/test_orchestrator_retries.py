@@ -112,9 +112,11 @@ async def held_up(world: World) -> str:
 
     well = {"h1": {"shop-app-1": {"healthy": True}}}
     with patch.object(world.participants, "ask", ask), patch.object(Witnesses, "health", return_value=well):
+        await world.decide()  # one look prepares the host, and the next one acts
         await world.decide()
         with patch.object(world.engine, "pursue") as pursue:
             world.decider._zero -= 3600
+            await world.decide()
             await world.decide()
     (text,) = told(world)
     assert text.startswith("the rollout of shop/app waits: the old node serves on") and not pursue.called
@@ -189,3 +191,11 @@ async def test_a_start_that_a_dependency_excuses_still_tells_why_it_failed(world
     with patch("odyssey.orchestrator.decider.missing", return_value="shop/db"):
         await world.decide()
     assert any("shop/db" in one.reason and "as the test says" in one.reason for one in world.decider._refused.values())
+
+
+async def test_the_plan_of_an_undo_names_the_image_that_comes_back(world: World) -> None:
+    world.participants.images["app:2"] = "sha256:" + "2" * 64
+    await world.apply(platform({"app": network(1) | {"image": "app:1"}}))
+    await world.engine.pursue(ApplyGoal(platform({"app": network(1) | {"image": "app:2"}}), {}), "why", "test")
+    plan = await world.call("undoRollout", "back", {"platform": "shop", "Network": {"name": "app"}}, dryRun=True)
+    assert "image app:2 -> app:1" in str(plan)
