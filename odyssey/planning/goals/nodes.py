@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
@@ -12,7 +12,7 @@ from odyssey.model.faults import fault
 from odyssey.model.naming import network_document, network_key, node_document
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
-from odyssey.model.state import ADMITTED
+from odyssey.model.state import ADMITTED, DRAINING, NodeState
 from odyssey.model.thresholds import Hold
 from odyssey.planning.builder import Builder, store_node
 from odyssey.planning.counts import carriers, sequels
@@ -20,7 +20,17 @@ from odyssey.planning.goals.goal import Goal
 from odyssey.planning.nodes import drain, grow, retire, settle, turning, withdraw
 from odyssey.planning.operations import ADD, Draft
 from odyssey.planning.steps import PlanRefused
-from odyssey.planning.targets import Lineup, Target, lineup, newcomers, to_count, to_lineup, with_nodes, without_nodes
+from odyssey.planning.targets import (
+    Lineup,
+    Target,
+    beyond,
+    lineup,
+    newcomers,
+    to_count,
+    to_lineup,
+    with_nodes,
+    without_nodes,
+)
 
 
 @dataclass(frozen=True)
@@ -197,6 +207,7 @@ class CountGoal(NetworkGoal):
     """A network whose count `was` so has `count`, unless somebody has changed or held it since.
 
     It is one transaction, which admits the standby nodes that are ready. All that takes time is left to the mover.
+    Nodes with data of their own are withdrawn in it: a moment later they might stay in the place of one that is lost.
     """
 
     kind = "count"
@@ -213,8 +224,12 @@ class CountGoal(NetworkGoal):
         builder.reason, builder.counts, builder.holds = self.reason, {key: count}, {key: None}
         returning = network.stateful and (now.draining(key) or now.networks[key].returning)  # those come first
         ready = () if returning else to_count(now, network, count).promote
+        surplus = beyond(now, network, count) if count else ()
         if nodes := [node for node in ready if node_document(node.name) not in now.reserved]:
             draft = turning(builder, nodes, ADMITTED)
+        elif surplus:
+            _require_well(now, key, surplus)
+            draft = turning(builder, surplus, DRAINING)
         else:
             draft = Draft(f"set the count of {key}", ADD)
             builder.recount(draft, [key])
@@ -222,7 +237,15 @@ class CountGoal(NetworkGoal):
         draft.event("network.scaled", platform=self.platform, network=self.network, **change)
         builder.add(draft)
         builder.afterwards += sequels(builder.now, network)
-        return ()
+        return map(network_document, builder.users([key])) if surplus else ()
+
+
+def _require_well(now: Snapshot, key: str, surplus: Container[NodeState]) -> None:
+    """Raises PlanRefused unless the nodes that stay serve: nobody has asked for an outage."""
+    staying = (node for node in now.admitted(key) if node not in surplus)
+    ill = (node.name for node in staying if now.sick(node) or not now.reachable(node.host))
+    if down := [*now.networks[key].returning, *ill]:
+        raise PlanRefused(fault(f"$.networks.{key}", down[0], f"{down[0]} to serve before a higher node goes"))
 
 
 @dataclass(frozen=True)
