@@ -234,8 +234,13 @@ class Node(ServiceClass):
             count = self.count or 1
             standby = tuple(node.name for node in ready(snapshot, network)[:count])
             names = (*standby, *names_of(network, fresh(snapshot, network, count - len(standby))))
+            if not names:
+                way = "one with a volume is lost or still stops; wait for that, or name another one (--name)"
+                raise PlanRefused(fault(f"{_NODE}.count", count, f"a node that can start now: {way}"))
         admitted = {node.name for node in snapshot.admitted(network.key)}
-        count = snapshot.networks[network.key].count + len(set(names) - admitted)
+        state = snapshot.networks[network.key]
+        counted = admitted.union(filter(state.awaits, self._names(network)))  # else another one would come along
+        count = state.count + len(set(names) - counted)
         _in_scale(network, count, self.count or 1, f"{_NODE}.count")
         return EnsureNodes(network.platform, network.name, names, count, hold=_hold(snapshot, network))
 

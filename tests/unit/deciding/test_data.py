@@ -9,6 +9,7 @@ import pytest
 
 from odyssey.deciding.decide import decide
 from odyssey.planning.goals import CountGoal, HostGoal, RestartGoal, RevisionGoal, ScaleGoal, plan
+from odyssey.planning.steps import PlanRefused
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.deciding.data_histories import fault_of, shortest
 from tests.unit.deciding.test_away import NEW, PAUSE, bring, lose, serving, updating
@@ -175,3 +176,27 @@ def test_one_that_has_just_started_serves_though_its_undo_is_paused() -> None:
     world.reach(PAUSE)
     cluster.go(3)
     assert serving(world) == {1: 2}
+
+
+def test_a_node_that_a_threshold_has_given_up_does_not_stay_for_one_that_is_lost_next() -> None:
+    (world := running(db(2))).reach(CountGoal("shop", "db", 2, 1, "idle"))
+    lose(world, "h1")
+    assert not serving(world) and list(world.state.networks["shop/db"].returning) == ["shop-db-1"]
+
+
+def test_a_threshold_stops_no_node_while_one_that_would_stay_is_ill() -> None:
+    state = replace(running(db(2)).state, holdings={}, ill={"shop-db-1": "not healthy"})
+    with pytest.raises(PlanRefused, match="shop-db-1 to serve"):
+        plan(state, CountGoal("shop", "db", 2, 1, "idle"))
+
+
+def test_node_add_does_not_succeed_without_a_node_while_one_is_lost() -> None:
+    lose(world := running(db(2)), "h2")
+    with pytest.raises(PlanRefused, match="--name"):
+        world.wish(add_nodes("shop", "db", 1))
+
+
+def test_to_add_a_node_by_name_that_is_awaited_brings_no_further_one() -> None:
+    world = updating(1, 2).world
+    world.wish(add_nodes("shop", "db", name="shop-db-1"))
+    assert world.state.networks["shop/db"].count == 1
