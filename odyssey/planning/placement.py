@@ -28,7 +28,7 @@ from odyssey.planning.images import Image
 from odyssey.planning.separation import Separation
 from odyssey.planning.sharing import sharers
 from odyssey.planning.steps import PlanRefused
-from odyssey.planning.volumes import mounts, other_owner
+from odyssey.planning.volumes import is_old, mounts, other_owner
 from rdmp.texts import plural
 from schemas import Fault
 
@@ -381,6 +381,9 @@ class Allocator:
                 return f"has {volume} with the data of {owner}, whose nodes have the same names"
         if home is None and (older := sorted(left.keys() & set(network.volumes(node).values()))):
             return f"has an older {older[0]} (odysseyctl volume rm {name}/{older[0]})"
+        for share in network.shares.values():  # --new-volume promises an empty one
+            if (old := self._left.get((name, share.node), {}).get(share.volume)) and is_old(self._snapshot, name, old):
+                return f"has an older {share.volume} (odysseyctl volume rm {name}/{share.volume})"
         if name not in self._snapshot.present:
             return "not connected"
         if name in self._snapshot.avoid:
