@@ -226,6 +226,14 @@ class Snapshot:
             return {}
         return self.networks[key].homes if key in self.networks else self.left.get(key, {})
 
+    def home_of(self, key: str, node: str) -> str | None:
+        """The host of a node's own volumes, else of those that it shares."""
+        if key not in self.networks or (network := self.network(key)) is None:
+            return None
+        if network.own_paths:
+            return self.networks[key].homes.get(node)
+        return next((host for share in network.shares.values() for host in self.left.get(share.key, {}).values()), None)
+
     def volumes_of(self, host: str) -> Mapping[str, Volume] | None:
         """The volumes of a host by name, None if it does not tell."""
         return self.holdings[host].volumes if host in self.holdings else None
@@ -414,9 +422,13 @@ class Snapshot:
         return f"{', '.join(old)} of before the host was lost have to end first" if old else None
 
     def left_behind(self) -> tuple[Fenced, ...]:
-        """The nodes that may still run on hosts that were lost; of those that left for good nobody waits."""
+        """The nodes that may still run on hosts that were lost; of those that left for good nobody waits.
+
+        Nor for a host that is away with an old copy: the node has moved, or has begun with a new volume.
+        """
         hosts = self.inventory.hosts if self.inventory is not None else {}
-        return tuple(node for node in self.fenced.values() if node.host in hosts)
+        left = (node for node in self.fenced.values() if node.host in hosts)
+        return tuple(it for it in left if it.host in self.present or self.home_of(it.key, it.name) in (None, it.host))
 
     def hold(self, key: str) -> Hold | None:
         """The hold of a network that is in force at `time`."""
