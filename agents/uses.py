@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
@@ -13,6 +13,7 @@ Json = Mapping[str, Any]
 Changes = dict[str, Json | None]
 VOLUME_PREFIX = "volume/"  # state documents: when a committed node that has gone used it last, or it moved here
 RETURNING_PREFIX = "returning/"  # state documents: the transaction that stops a node in order to start it again
+SHARER_PREFIX = "sharer/"  # state documents: a node with only shared volumes was to start again when it stopped last
 
 
 class Uses:
@@ -23,6 +24,7 @@ class Uses:
         """When each volume was used last (RFC 3339)."""
         self.returning: dict[str, str] = {}
         """By node, as its document. No operation tells it: 0.1.1 does not start with such a one in its journal."""
+        self._sharers: dict[str, str] = {}  # by node, the volume with which its document goes
 
     def load(self, state: Mapping[str, Json]) -> None:
         """Take the documents of the journal."""
@@ -31,6 +33,8 @@ class Uses:
                 self.last[key.removeprefix(VOLUME_PREFIX)] = document["used"]
             elif key.startswith(RETURNING_PREFIX):
                 self.returning[key.removeprefix(RETURNING_PREFIX)] = document["tx"]
+            elif key.startswith(SHARER_PREFIX):
+                self._sharers[key.removeprefix(SHARER_PREFIX)] = document["volume"]
 
     def voted(self, tx: str) -> Changes:
         """Keep with the vote who is to return: the stop may come after a restart."""
@@ -56,9 +60,20 @@ class Uses:
         if node is not None:  # with one volume only, for it may be large
             first = [one.name for one in node.spec.volumes if one.name in whose and not one.read_only][:1]
             changes |= self.note(dict.fromkeys(first, node.spec.platform), seq, spec=node.spec.document, **returns)
+            changes |= self._sharer(node, kept, returns=told == tx)
         return changes if told is None else {**changes, RETURNING_PREFIX + name: None}
+
+    def _sharer(self, node: Committed, volumes: Sequence[str], *, returns: bool) -> Changes:
+        """The note of a shared volume tells only of the last of its nodes that stopped."""
+        name, shared = node.spec.node, {one.name for one in node.spec.volumes if one.shared}
+        if returns and shared and shared.issuperset(volumes):
+            self._sharers[name] = min(shared)
+            return {SHARER_PREFIX + name: {"platform": node.spec.platform, "volume": min(shared)}}
+        return {SHARER_PREFIX + name: None} if self._sharers.pop(name, None) else {}
 
     def erased(self, volume: str) -> Changes:
         """Forget a volume."""
         self.last.pop(volume, None)
-        return {VOLUME_PREFIX + volume: None}
+        gone = [SHARER_PREFIX + name for name, one in self._sharers.items() if one == volume]
+        self._sharers = {name: one for name, one in self._sharers.items() if one != volume}
+        return dict.fromkeys((VOLUME_PREFIX + volume, *gone))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Nodes with data of their own that do not serve: which of them a settled network still wants.
+"""Nodes with volumes that do not serve: which of them a settled network still wants.
 
 An update, a move and a drain stop such a node before it starts anew. That is no lower count: the next node would get
 the lowest free name, and so other data.
@@ -7,7 +7,7 @@ the lowest free name, and so other data.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from odyssey.model.naming import node_ordinal
 from odyssey.model.snapshot import Snapshot
@@ -15,33 +15,65 @@ from odyssey.model.state import NetworkState
 from odyssey.settling.members import Member
 
 
+def wanted_by(store: Snapshot, key: str) -> dict[str, str]:
+    """With their addresses, the nodes that served or were awaited at the backup."""
+    state = store.networks.get(key)
+    awaited = state.returning if state is not None and state.count else {}
+    return {**awaited, **{node.name: str(node.address) for node in store.admitted(key)}}
+
+
 def still_wanted(store: Snapshot, now: Snapshot, key: str, agents: Mapping[str, Member]) -> dict[str, str]:
     """With their addresses, those of which nothing shows that they were removed. `now` has the nodes that run.
 
     An agent is believed only for nodes that the store or the controller knows of: else it could have any started.
     """
-    state = now.networks[key]
-    wanted = {name: address for name, address in state.returning.items() if state.awaits(name)}
-    wanted |= {node.name: str(node.address) for node in store.admitted(key)}
+    wanted = wanted_by(store, key)
     # Its agent hears only at the stop why it drains. It has served until just now, so to keep it brings no old data.
     leaving = {node.name for node in store.draining(key)} - wanted.keys()
     draining = {node.name: str(node.address) for node in now.draining(key) if node.name not in leaving}
-    stopped, away = _stopped(now, key, agents), _out_of_sight(now, key, agents)
+    stopped = _stopped(now, key, agents)
+    lost = {node.name for node in now.left_behind() if node.key == key}
     found = {}
-    for name in sorted({*wanted, *draining}.intersection(state.homes) - {node.name for node in now.admitted(key)}):
-        if name in (*draining, *stopped, *away, *agents.get(state.homes[name], Member()).starting):
+    for name in sorted({*wanted, *draining} - {node.name for node in now.admitted(key)}):
+        if (home := now.home_of(key, name)) is None:
+            continue
+        away = name not in now.nodes and (home not in agents or name in lost)  # also after `host rm --lost` it waits
+        if away or name in (*draining, *stopped, *agents.get(home, Member()).starting):
             found[name] = draining.get(name) or wanted[name]
     return found
+
+
+def first(state: NetworkState, unseen: Mapping[str, str], admitted: Collection[str]) -> Mapping[str, str]:
+    """Whom a network awaits: those that are `still_wanted` come before others that the backup has awaited."""
+    names = [name for name in {**unseen, **state.returning} if name not in admitted]
+    known = {**state.returning, **unseen}
+    return {name: known[name] for name in names[: max(0, state.count - len(admitted))]} if unseen else state.returning
+
+
+def crowded(store: Snapshot, now: Snapshot, key: str, unseen: Collection[str], heard: Collection[str]) -> list[str]:
+    """A note if the count of the backup would give up one of its nodes, and keep a newer one with other data.
+
+    A lower count keeps the lowest that serve. One on a host that is not `heard` may be lost before that is done.
+    """
+    network, count, admitted = now.network(key), now.networks[key].count, now.admitted(key)
+    if network is None or not network.own_paths or network.clustered or len(admitted) + len(unseen) <= count:
+        return []
+    old = wanted_by(store, key).keys() & {*unseen, *(node.name for node in admitted)}
+    losing = sorted(old - {node.name for node in admitted[:count] if node.host in heard})
+    if not losing or not (new := [node.name for node in admitted if node.name not in old]):
+        return []
+    text = f"{key} does not go back to the count of {count}, which could give up {', '.join(losing)} for other data"
+    return [f"{text}; to remove what has come since: odysseyctl node rm {' '.join(new)}"]
 
 
 def notes(store: Snapshot, now: Snapshot, state: NetworkState, agents: Mapping[str, Member]) -> Iterator[str]:
     """What has become of each in the settled `state`, and how to have it otherwise: only people know for sure."""
     key = state.key
     stopped = _stopped(now, key, agents)
-    dropped = {node.name for node in store.admitted(key) if node.name in state.homes} - state.returning.keys()
+    dropped = {node.name for node in store.admitted(key) if now.home_of(key, node.name)} - state.returning.keys()
     named = {*dropped, *stopped, *_out_of_sight(now, key, agents), *still_wanted(store, now, key, agents)}
     for name in sorted(named - {node.name for node in now.admitted(key)}):
-        what = f"{name}, whose data is on {stopped.get(name) or state.homes[name]}"
+        what = f"{name}, whose data is on {stopped.get(name) or now.home_of(key, name) or state.homes[name]}"
         if name in state.returning:
             yield f"{key} waits for {what}; if it was removed on purpose: odysseyctl node rm {name}"
         else:
@@ -50,13 +82,13 @@ def notes(store: Snapshot, now: Snapshot, state: NetworkState, agents: Mapping[s
 
 def _stopped(now: Snapshot, key: str, agents: Mapping[str, Member]) -> dict[str, str]:
     """With their hosts, the nodes that were stopped in order to start again. What an old copy tells is past."""
-    network, homes = now.network(key), now.networks[key].homes
-    if network is None or not network.own_paths:
+    network = now.network(key)
+    if network is None or not network.stateful:
         return {}
     return {
         name: host for host, agent in sorted(agents.items()) for name, platform in agent.returning.items()
         if platform in (None, network.platform)
-        if homes.get(name, host) == host and node_ordinal(network.platform, network.name, name)
+        if now.home_of(key, name) in (None, host) and node_ordinal(network.platform, network.name, name)
     }  # fmt: skip
 
 

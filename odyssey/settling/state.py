@@ -32,12 +32,11 @@ from odyssey.planning.documents import binding, whole_intent
 from odyssey.settling import absent, addresses, data, fabric, tasks
 from odyssey.settling.members import Documents, Json, Member, Unsettled, below
 from odyssey.settling.revisions import BY, described, first_path, is_made_from, revision_of, rollout_for
+from odyssey.settling.traces import traces
 from rdmp.records import TxRecord
 from rdmp.roles import machine_prefix
 
 STRAY = "the restored store has no place for it"
-_LATEST = "9999"
-"""A move has no time. Where clocks decide it wins, unless a note of a later transaction shows that it is past."""
 
 
 def stray(host: str, spec: Json) -> Fenced:
@@ -351,18 +350,26 @@ class _Settling:
         assert network is not None
         admitted = {node.name for node in self.state.admitted(key)}
         waiting = {one.name for one in self.state.left_behind() if one.key == key and network.stateful}
+        waiting -= {one.name for one in store.left_behind()} - state.returning.keys()  # given up before the backup
+        if not network.own_paths:  # with data of its own it may have served since
+            waiting -= {node.name for node in store.standby(key)}
         scaled = len(admitted) != len(store.nodes_of(key, ADMITTED))
         unseen = absent.still_wanted(store, self.state, key, self._agents)
         count = len({*admitted, *unseen, *(waiting if scaled else state.returning)})
-        if self._adopt and (scaled or (unseen and count > state.count)):  # a new node may hide that one is missing
-            if count > network.scale.max and not self.state.rollout(key).active:
+        if not self._adopt:
+            unseen = {name: address for name, address in unseen.items() if name in absent.wanted_by(store, key)}
+            count = len({*admitted, *unseen})
+        crowded = [] if self._adopt else absent.crowded(store, self.state, key, unseen, self._agents)
+        self.notes += crowded
+        if crowded or (self._adopt and (scaled or (unseen and count > state.count))):  # a new node may hide a gap
+            # More than that may be the surge of an update, but nodes with volumes have none.
+            if count > network.scale.max and (network.stateful or not self.state.rollout(key).active):
                 declared = self._declared(key)
                 self._declare(key, {**declared, "scale": {**declared.get("scale", SCALE), "max": count}})
             else:
                 count = network.scale.clamp(count)
-            state = replace(state, count=count, returning={**state.returning, **unseen})
-        elif self._adopt:
-            state = replace(state, returning={**state.returning, **unseen})
+            state = replace(state, count=count)
+        state = replace(state, returning=absent.first(state, unseen, admitted))
         if admitted != {node.name for node in store.admitted(key)}:
             state = replace(state, returning=returning(replace(store, fenced=self.state.fenced), self.state, state))
         self.notes += absent.notes(store, self.state, state, self._agents)
@@ -371,31 +378,9 @@ class _Settling:
         if (state := balanced(self.state, state)) != self.state.networks[key]:
             self._set({naming.network_document(key): state.document()})
 
-    def _traces(self, seq: int | None) -> tuple[dict[str, Mapping[str, str]], dict[str, list[tuple[str, Json]]]]:
-        """By network a host that each node's volumes have been on, and by node the notes of their use on each host."""
-        homes = self.state.homes()
-        noted: dict[str, list[tuple[str, Json]]] = {}
-        for host, agent in self._agents.items():
-            for name, note in below(agent.documents, "volume/").items():
-                noted.setdefault(name.rpartition("-")[0], []).append((host, note))
-        for host, agent in sorted(self._agents.items()):
-            for move in (one for one in below(agent.documents, "left/").values() if one["seq"] > (seq or 0)):
-                key, node = move["network"], move["node"]
-                platform, _, network = key.partition("/")
-                if naming.node_ordinal(platform, network, node) is None:
-                    continue
-                if host in dict(noted.get(node, ())):  # there are two copies, and the store may know of neither
-                    homes[key] = {node: host, **homes.get(key, {})}
-                own = (one for _, one in noted.get(node, ()) if one.get("platform") in (None, platform))
-                # A host that is heard knows better: they may be removed by now.
-                if move["to"] not in self._agents and all(one.get("seq", 0) <= move["seq"] for one in own):
-                    note = {"used": _LATEST, "seq": move["seq"], "platform": platform}
-                    noted.setdefault(node, []).append((move["to"], note))
-        return homes, noted
-
     def homes(self, seq: int | None) -> None:
         """A node's data is where it runs, else where it began last: a volume may have moved, and its copy stayed."""
-        stored, (known, noted) = self.state.homes(), self._traces(seq)
+        stored, (known, noted) = self.state.homes(), traces(self.state, self._agents, seq or 0)
         for key, old in known.items():
             used = [
                 (one["used"], one.get("seq", 0), node, host) for node in old for host, one in noted.get(node, ())

@@ -29,6 +29,17 @@ async def test_only_a_node_that_was_removed_lowers_the_count(cluster: test_resto
     assert ("count 1 -> 0" in str(await cluster.ask("store.compare"))) is removed
 
 
+async def test_all_who_share_a_volume_stay_wanted(cluster: test_restoring.Cluster) -> None:
+    app = network(3, count=2, volumes={"/a": {"shared": "media"}}, drain={"timeout": 0})
+    await cluster.serve("removePlatform", "rm", {"platform": "shop"})
+    await cluster.serve("addPlatform", "db", {"document": platform({"app": app})})
+    host = cluster.running()["shop-app-1"]
+    cluster.copy()
+    await cluster.serve("useHost", "drain", {"Host": {"name": host, "use": "draining", "stopStateful": True}})
+    await cluster.back()
+    assert "nodes of shop/app: 0 -> 2" in str(await cluster.ask("store.compare"))
+
+
 async def test_a_stopped_node_tells_the_image_that_has_run_on_its_data(cluster: test_restoring.Cluster) -> None:
     db = network(3, stateful={"volume": "/a"}, drain={"timeout": 0})
     await cluster.serve("removePlatform", "rm", {"platform": "shop"})

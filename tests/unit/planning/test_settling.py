@@ -402,7 +402,7 @@ def test_a_node_that_was_added_does_not_take_the_place_of_one_whose_data_is_out_
     assert (state.networks["shop/db"].count, list(state.networks["shop/db"].returning)) == (2, ["shop-db-1"])
     assert any(note.startswith("shop/db waits for shop-db-1") for note in found.notes)
     assert settled(state, told)[0].networks == state.networks
-    assert any("node add shop/db --name shop-db-1" in note for note in settled(old, told, adopt=False)[1].notes)
+    assert settled(old, told, adopt=False)[0].networks["shop/db"].awaits("shop-db-1")
     (later := goes_on(world, state).world).wish(wishes.remove_nodes("shop", "db", names=("shop-db-1",)))
     assert list(later.state.nodes) == ["shop-db-2"] and not later.state.networks["shop/db"].returning
 
