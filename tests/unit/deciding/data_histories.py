@@ -10,28 +10,27 @@ import random
 import sys
 from collections.abc import Container
 from dataclasses import replace
-from typing import cast
 
 from odyssey.model.hosts import CORDONED, DRAINING, OPEN
-from odyssey.model.naming import volume_name
 from odyssey.model.snapshot import Snapshot
-from odyssey.planning.goals import ApplyGoal, CountGoal, Goal, HostGoal, InventoryGoal
+from odyssey.planning.documents import whole_intent
+from odyssey.planning.goals import ApplyGoal, CountGoal, Goal, HostGoal, InventoryGoal, LoseHostGoal, SharedHomeGoal
 from odyssey.planning.goals.nodes import ResizeGoal
 from odyssey.planning.steps import PlanOptions, PlanRefused, TransactionStep
 from odyssey.services import Wish
 from odyssey.settling.members import Member
 from rdmp.participant_table import Entry, Phase
-from tests.unit.deciding.disks import DB, version
+from tests.unit.deciding.disks import DB, SHARE, home, version, wanted_version
 from tests.unit.deciding.slow_cluster import HOSTS, SlowCluster
 from tests.unit.deciding.test_mixtures import about
 from tests.unit.planning import wishes
-from tests.unit.planning.test_settling import members, settled
+from tests.unit.planning.test_settling import settled
 from tests.unit.planning.worlds import Json, World, inventory, network, opening, platform, snapshot
 
 EVENTS = 16
 ODDS = {
     "apply": 5, "steer": 4, "scale": 3, "name": 2, "lose": 3, "heal": 3, "use": 2, "move": 2, "crash": 1, "room": 1,
-    "restore": 1, "cut": 1, "threshold": 1,
+    "restore": 2, "cut": 1, "threshold": 1, "give_up": 1, "renew": 2,
 }  # fmt: skip
 
 
@@ -53,6 +52,11 @@ class DataHistory:
         self.traits: Json = {"update": update | ({"canary": {"nodes": 1, "wait": 20}} if dice.random() < 0.25 else {})}
         for trait in ({"tasks": {"migrate": {"command": ["true"]}}}, {"dependsOn": {"base": opening(80)}}):
             self.traits |= trait if dice.random() < 0.25 else {}
+        self.kind, self.cpus, disks = dice.choice(("own", "own", "own", "shared", "both")), 5.0, self.cluster.disks
+        disks.own, disks.shared = self.kind != "shared", self.kind != "own"
+        self.traits |= {"stateful": {"volume": "/data"}} if disks.own else {}
+        self.traits |= {"volumes": {"/media": {"shared": SHARE.name}}} if disks.shared else {}
+        self.options = PlanOptions(again=True)
         self.cluster.story.append(f"seed {seed}: {self.traits}, standby {self.standby}")
         self.cluster.refresh()
         self._apply(dice.randint(1, 3))
@@ -65,12 +69,12 @@ class DataHistory:
         try:
             goal = wish if isinstance(wish, Goal) else wish.goal(self.cluster.world.state)
             back = self.cluster.way_back(goal) if atomic and isinstance(goal, ApplyGoal | ResizeGoal) else None
-            self.cluster.pursue(goal, PlanOptions(again=True), back)
+            self.cluster.pursue(goal, self.options, back)
         except PlanRefused as refused:
             self.cluster.story.append(f"  refused: {refused}")
 
     def _apply(self, count: int | None, cpus: int = 1, *, bad: bool = False) -> None:
-        db = network(1, count=count, most=3, standby=self.standby, stateful={"volume": "/data"}, **self.traits)
+        db = network(1, count=count, most=3, standby=self.standby, **self.traits)
         db |= {"image": f"db:{self.image}", "environment": {"BAD": "1"} if bad else {}}
         db["resources"]["cpus"] = cpus
         base = {"base": network(2, image=db["image"])} if "dependsOn" in db else {}
@@ -110,6 +114,28 @@ class DataHistory:
         self.cluster.story.append(f"{host} is {'lost' if host in self.cluster.lost else 'silent'}")
         world.state = replace(world.state, present=world.state.present - {host})
 
+    def _hosts(self) -> set[str]:
+        assert self.cluster.world.state.inventory is not None
+        return set(self.cluster.world.state.inventory.hosts)
+
+    def _inventory(self, hosts: set[str]) -> None:
+        document = inventory(cpus=self.cpus)
+        document["hosts"] = {host: document["hosts"][host] for host in sorted(hosts)}
+        self._wish(f"{sorted(hosts)} have {self.cpus} cpus", InventoryGoal(document))
+
+    def give_up(self) -> None:
+        if self._hosts() <= self.cluster.world.state.present:
+            self.lose()
+            self.cluster.refresh()
+        if len(self._hosts()) > 1 and (away := sorted(self._hosts() - self.cluster.world.state.present)):
+            self._wish(f"host rm {(host := self.dice.choice(away))} --lost", LoseHostGoal(host))
+
+    def renew(self) -> None:
+        self.cluster.story.append("with --new-volume:")
+        self.options = replace(self.options, new_volumes=True)
+        self.dice.choice((self.apply, self.scale, self.name, lambda: self._apply(None)))()
+        self.options = replace(self.options, new_volumes=False)
+
     def cut(self) -> None:
         self.cluster.world.cut(host := self.dice.choice(HOSTS))
         self.cluster.story.append(f"{host} is cut off")
@@ -117,7 +143,11 @@ class DataHistory:
     def heal(self) -> None:
         (world := self.cluster.world).cut()
         if away := sorted(set(HOSTS) - world.state.present):
-            self.cluster.lost.pop(host := self.dice.choice(away), None)
+            if (host := self.dice.choice(away)) not in self._hosts():
+                self._inventory(self._hosts() | {host})
+            if host not in self._hosts():
+                return
+            self.cluster.lost.pop(host, None)
             self.cluster.story.append(f"{host} is back")
             world.state = replace(world.state, present=world.state.present | {host})
 
@@ -129,50 +159,89 @@ class DataHistory:
     def move(self) -> None:
         name, host = f"shop-db-{self.dice.randint(1, 2)}", self.dice.choice(HOSTS)
         state = self.cluster.world.state
-        if len(state.admitted(DB)) <= state.networks[DB].count:  # else one that is too many fills the gap for a while
+        if self.cluster.disks.shared:
+            self._wish("scale 0", wishes.scale_network("shop", "db", 0))
+            self._wish(f"move what is shared to {host}", SharedHomeGoal("shop", SHARE.name, host))
+            self._gather()
+            self.scale()
+        elif len(state.admitted(DB)) <= state.networks[DB].count:  # else one that is too many fills the gap for a while
             self._wish(f"move {name} {host}", wishes.move_volume("shop", "db", name, host))
+
+    def _gather(self) -> None:
+        """Own volumes have to lie with the shared one."""
+        state = self.cluster.world.state
+        for name in sorted(state.networks[DB].homes):
+            if (host := home(state, SHARE.node)) not in ("", home(state, name)):
+                self._wish(f"move {name} {host}", wishes.move_volume("shop", "db", name, host))
 
     def crash(self) -> None:
         self.cluster.story.append("odysseyd starts anew")
         self.cluster.works, self.cluster.tries, self.cluster.refused, self.cluster.watching = [], {}, {}, None
 
     def room(self) -> None:
-        self._wish(f"hosts have {(cpus := self.dice.choice((1.5, 3, 5)))} cpus", InventoryGoal(inventory(cpus=cpus)))
+        self.cpus = self.dice.choice((1.5, 3, 5))
+        self._inventory(self.dice.choice((self._hosts(), set(HOSTS))))  # a file may still have those that are lost
 
     def _journals(self) -> dict[str, Member]:
-        """With what agents have noted of volumes, and the starts that go on."""
-        heard = members(self.cluster.world)
-        for (host, node), disk in (one for one in self.cluster.disks.at.items() if not one[1].unfinished):
-            note = {"used": "2026", "seq": disk.seq, "platform": "shop"} | ({"returning": node} if disk.returns else {})
-            note |= disk.kept
-            cast(Json, heard[host].documents.get(f"node/{node}", {})).update(seq=disk.seq)
-            heard[host] = replace(heard[host], documents={**heard[host].documents, f"volume/{volume_name(node)}": note})
+        """Of those who answer, with the starts that go on."""
+        heard = {host: Member(documents) for host, documents in self.cluster.journals.items()}
+        heard["controller"] = Member(whole_intent(self.cluster.world.state))
         for number, work in enumerate(self.cluster.works):
             step = work.steps[0]
             assert isinstance(step, TransactionStep)
             for name, part in step.participants.items():
-                entry = Entry(f"t.{number}", self.cluster.world.state.index, 1, Phase.PREPARING, part)
+                entry = Entry(f"t.{number}", self.cluster.world.state.index + 1, 1, Phase.PREPARING, part)
                 heard[name] = replace(heard[name], entries=[*heard[name].entries, entry])
-        return heard
+        return {name: one for name, one in heard.items() if name in self.cluster.world.state.present}
+
+    def _promised(self, backup: Snapshot, heard: dict[str, Member], *, adopt: bool) -> set[str]:
+        """Who stays wanted. Of nodes that do not serve, no more is asked than docs/backup.md promises."""
+        state, disks = self.cluster.world.state, self.cluster.disks
+        serving = {node.name for node in (*state.admitted(DB), *state.draining(DB))}
+        serving -= {node.name for node in backup.draining(DB) if node in state.draining(DB)} - wanted(backup)
+        if not adopt:
+            return disks.owed & wanted(backup)
+        unnoted = disks.dismissed.difference(*(one.starting for one in heard.values()))
+        known = {name for name in wanted(backup) if all(one in disks.writes for one in disks.of(name))}
+        return disks.owed & {*(known - unnoted), *serving}
+
+    def _lose_track(self, backup: Snapshot, heard: dict[str, Member]) -> None:
+        """Of volumes that have come to an unheard host since the backup, unless a switch or their old host tells."""
+        disks = self.cluster.disks
+        running = {name for node in self.cluster.world.state.nodes_of(DB) for name in disks.of(node.name)}
+        for name in disks.writes.keys() - running:
+            moves = (one.documents.get(f"left/{name}") for one in heard.values())
+            told = [(one["seq"], one["to"]) for one in moves if one]
+            told += [(one.documents.get(f"volume/{name}-data", {}).get("seq", 0), "") for one in heard.values()]
+            if disks.real(name).isdisjoint({*heard, max([(backup.index, home(backup, name)), *told])[1]}):
+                del disks.writes[name]
 
     def restore(self) -> None:
-        """With all hosts heard. Of nodes that do not serve, no more is asked than docs/backup.md promises."""
+        """Without the hosts that are away."""
         world, disks, backup = self.cluster.world, self.cluster.disks, self.dice.choice(self.backups)
-        if world.state.fenced or not world.state.present.issuperset(HOSTS):
-            return
-        heard, serving = self._journals(), (*world.state.admitted(DB), *world.state.draining(DB))
+        heard, adopt = self._journals(), self.dice.random() < 0.7
         self.crash()
-        unnoted = disks.dismissed.difference(*(one.starting for one in heard.values()))
-        promised = disks.owed & {*(wanted(backup) - unnoted), *(node.name for node in serving)}
-        state, found = settled(backup, heard, seq=backup.index - 1)
-        for (_, node), disk in disks.at.items():
+        self.cluster.unheard = set(HOSTS) - heard.keys()
+        fresh = backup.index == world.state.index and not disks.set_back
+        disks.set_back |= not adopt
+        self._lose_track(backup, heard)
+        promised = self._promised(backup, heard, adopt=adopt)
+        state, found = settled(backup, heard, adopt=adopt, seq=backup.index)
+        for (host, node), disk in disks.at.items():
             told = any(one.startswith(node) and "a later image" in one for one in found.notes)
+            told |= not adopt or host not in heard or host != home(state, node)
             disk.version = 0 if told else min(disk.version, disk.healthy)  # a start that was cut off leaves no trace
-        self.cluster.story += [f"restore of {backup.networks[DB]}", *(f"  {line}" for line in found.lines)]
+        self.cluster.story.append(f"restore, {adopt=}, of {backup.networks[DB].document()}")
+        self.cluster.story += [f"  {line}" for line in found.lines]
         world.state = replace(state, index=world.state.index + 1, present=world.state.present, cut=world.state.cut)
-        disks.owed = wanted(state)
-        assert promised <= disks.owed, f"given up: {sorted(promised - disks.owed)}"
-        disks.asked = 0
+        disks.owed = set(sorted(wanted(state))[: state.networks[DB].count])
+        kept = promised <= disks.owed if disks.own else len(promised) <= state.networks[DB].count
+        assert kept, f"given up: {sorted(promised - disks.owed)}"
+        same = (wanted(state), state.networks[DB].count) == (wanted(backup), backup.networks[DB].count)
+        assert same or not fresh, f"changed by a fresh backup: {state.networks[DB]}"
+        for name in disks.writes:
+            assert home(state, name) in disks.real(name), f"home forgotten: {name} on {disks.real(name)}"
+        disks.asked = 0 if adopt else wanted_version(state)
 
     def run(self, without: Container[int] = ()) -> None:
         """Live through it. Raises AssertionError where a promise is broken."""
@@ -205,22 +274,26 @@ class DataHistory:
         state = cluster.world.state
         hindered = any(cluster.now - one.at < 60 for one in cluster.tries.values())
         hindered |= any(one.count >= 5 for one in cluster.tries.values())
-        hindered |= any("cpus free" in line for line in cluster.story[-4:])
+        hindered |= any("cpus free" in line or " of 0 nodes" in line for line in cluster.story[-4:])
         for name in sorted(cluster.disks.owed - {node.name for node in state.admitted(DB)}):
-            host = state.networks[DB].homes.get(name, "")
-            closed = host not in state.present or host in state.cut or state.use(host).stops
+            host, *others = {home(state, one) for one in cluster.disks.of(name)}
+            closed = others or host not in state.present or host in state.cut or state.use(host).stops
             assert hindered or closed, f"left down: {name}, {found.waits}"
 
     def _mend(self) -> None:
-        disks, homes = self.cluster.disks, self.cluster.world.state.networks[DB].homes
-        # First starts that failed on two hosts have left two volumes, and a person has to remove one.
-        disks.at = {at: disk for at, disk in disks.at.items() if disk.writes or at[1] in homes}
-        for host in HOSTS:
+        for _ in HOSTS:
             self.heal()
+        for host in HOSTS:
             self._wish(f"open {host}", HostGoal(host, OPEN))
-        self._wish("hosts have room", InventoryGoal(inventory(cpus=16)))
+        self.cpus = 16
+        self._inventory(set(HOSTS))
         self.crash()
+        # Where a node has two volumes, as after first starts that failed on two hosts, a person has to remove one.
+        disks, state = self.cluster.disks, self.cluster.world.state
+        disks.at = {(host, name): disk for (host, name), disk in disks.at.items() if home(state, name) == host}
         self.cluster.refresh()
+        self._rest()
+        self._gather()
 
     def _finish(self) -> None:
         """A document that works brings all nodes, each with its data."""

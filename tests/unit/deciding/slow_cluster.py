@@ -9,16 +9,28 @@ from dataclasses import dataclass, field, replace
 from odyssey.deciding.decide import Decisions, decide
 from odyssey.deciding.outlook import NodeSeen, Tries
 from odyssey.model.holdings import Holdings
+from odyssey.model.naming import node_ordinal
 from odyssey.orchestrator.setbacks import lack_of
 from odyssey.planning.goals import EnsureAbsent, Goal, MakeWayGoal, StartGoal, TaskGoal, plan
 from odyssey.planning.goals.moves import MoveGoal
 from odyssey.planning.goals.platform import RevertGoal
 from odyssey.planning.steps import CopyStep, Plan, PlanOptions, PlanRefused, Step, TransactionStep
+from odyssey.settling.late import RejoinGoal
+from odyssey.settling.members import Member
 from tests.unit.deciding.cluster import Cluster
-from tests.unit.deciding.disks import DB, Disks, wanted_version
+from tests.unit.deciding.disks import DB, SHARE, Disk, Disks, home, version, wanted_version
+from tests.unit.deciding.journals import keep
+from tests.unit.planning.worlds import Json
 
 HOSTS = ("h1", "h2", "h3")
 IMAGES = {f"db:{number}": f"sha256:{number:064x}" for number in range(1, 40)}
+
+
+def _started(step: TransactionStep) -> list[tuple[str, Json]]:
+    """The nodes of the database, each with its host."""
+    parts = step.participants.items()
+    specs = ((host, spec) for host, part in parts for spec in (part["prepare"] or {}).get("start", ()))
+    return [(host, spec) for host, spec in specs if node_ordinal("shop", "db", spec["node"])]
 
 
 @dataclass(frozen=True)
@@ -38,6 +50,8 @@ class Work:
     plan: Plan
     steps: list[Step]
     back: WayBack | None = None
+    renews: frozenset[str] = frozenset()
+    """With --new-volume, who was there when it was planned."""
     begun: bool = False
 
 
@@ -53,6 +67,9 @@ class SlowCluster(Cluster):
     """Nodes that have stopped for a successor of a revision, with no fault and no wish since."""
     watching: WayBack | None = None
     """Of an atomic apply that waits for its update, with no wish since."""
+    journals: dict[str, Json] = field(default_factory=lambda: {host: {} for host in HOSTS})
+    unheard: set[str] = field(default_factory=set)
+    """The hosts that were left out of settling, and not compared since."""
 
     def refresh(self) -> None:
         """Let the snapshot tell what hosts have, and what is in work."""
@@ -66,7 +83,8 @@ class SlowCluster(Cluster):
         """Begin, unless somebody has its locks. Raises PlanRefused."""
         made = plan(self.world.state, goal, options)
         if not made.locks & self.world.state.reserved:
-            self.works.append(work := Work(goal, made, list(made.steps), back))
+            renews = self.world.state.present if options and options.new_volumes else frozenset()
+            self.works.append(work := Work(goal, made, list(made.steps), back, renews))
             self._go_on(work)
 
     def way_back(self, goal: Goal) -> WayBack | None:
@@ -82,7 +100,15 @@ class SlowCluster(Cluster):
         except PlanRefused as refused:
             self.story.append(f"  refused: {refused}")
 
+    def _rejoin(self) -> None:
+        for host in sorted(self.unheard & self.world.state.present):
+            if goal := RejoinGoal.of(self.world.state, host, Member(self.journals[host])):
+                self.pursue(goal)
+            else:
+                self.unheard.remove(host)
+
     def step(self) -> Decisions:
+        self._rejoin()
         if (back := self.watching) and not self.works and not (rollout := self.world.state.rollout(DB)).moving:
             self.watching = None
             if not rollout.active and rollout.wanted != rollout.to:
@@ -91,7 +117,7 @@ class SlowCluster(Cluster):
             self._go_on(work)
         state = self.world.state
         self.seen = {name: NodeSeen() for name, node in state.nodes.items() if node.host not in state.present}
-        found = decide(self.look())
+        found = decide(replace(self.look(), unsettled=state.present & self.unheard))
         self.held |= dict.fromkeys(found.held, self.now)
         if found.give_up:
             self.works = [one for one in self.works if found.give_up.keys().isdisjoint(one.plan.locks)]
@@ -116,11 +142,14 @@ class SlowCluster(Cluster):
             if isinstance(step, CopyStep):
                 self.disks.copy(step.node, step.source, step.target)
             elif isinstance(step, TransactionStep):
+                if any(f"node/{spec['node']}" in self.journals[host] for host, spec in _started(step)):
+                    self.story.append(f"  its host has one of that name: {step.title}")
+                    break
                 if step.starts() and not work.begun:
                     self._prepare(work, step)
                 if step.starts() and not self.calm and self.dice.random() < 0.6:
                     return self.refresh()
-                if any("BAD" in spec["environment"] and "volumes" in spec for spec in step.starts()):
+                if any("BAD" in spec["environment"] for _, spec in _started(step)):
                     self._fail(work.goal)
                     break
                 self._commit(work, step)
@@ -139,12 +168,14 @@ class SlowCluster(Cluster):
 
     def _prepare(self, work: Work, step: TransactionStep) -> None:
         work.begun = True
-        for host, part in step.participants.items():
-            for spec in (one for one in (part["prepare"] or {}).get("start", ()) if "volumes" in one):
-                node, good = spec["node"], "BAD" not in spec["environment"]
-                self.story.append(f"  {host} runs {node} with {spec['image']} {spec['environment']}")
-                self.made_way.pop(node, None)
-                self.disks.start(host, node, spec["image"], self.world.state.index, converts=good)
+        for host, spec in _started(step):
+            node, good = spec["node"], "BAD" not in spec["environment"]
+            self.story.append(f"  {host} runs {node} with {spec['image']} {spec['environment']}")
+            self.made_way.pop(node, None)
+            self.disks.start(host, node, spec["image"], converts=good)
+        for host, part in step.participants.items() if self.disks.shared else ():  # tasks have that volume too
+            if any("volumes" in spec for spec in (part["prepare"] or {}).get("start", ())):
+                self.disks.at.setdefault((host, SHARE.node), Disk())
 
     def _fail(self, goal: Goal) -> None:
         self.story.append("  it fails")
@@ -160,8 +191,11 @@ class SlowCluster(Cluster):
         self.story.append(f"  {goal.kind}: {step.title} ({how})")
         self.since |= dict.fromkeys(step.nodes, self.now)
         for move in (one["data"] for one in step.events if one["topic"] == "volume.moved"):
-            disk = self.disks.at[move["host"], move["node"]]
-            disk.unfinished, disk.seq = False, state.index
+            self.disks.arrive(move["node"], move["host"])
+        for name in sorted(self.disks.writes) if work.renews else ():
+            if home(state, name) != home(before, name):
+                self.disks.renew(home(state, name), name, work.renews)
+        keep(self.journals, step, state.index)
         if isinstance(goal, MakeWayGoal):
             self.made_way |= dict.fromkeys(step.nodes, goal.revision)
         if work.back is not None and work.back.goal is goal and network.count == work.back.count:
@@ -172,9 +206,9 @@ class SlowCluster(Cluster):
         removed = goal.nodes if isinstance(goal, EnsureAbsent) else ()
         allowed = state.platforms["shop"].document["networks"]["db"]["update"].get("onFailure") == "undo"
         self.disks.steer(before, state, chosen=allowed or goal.kind != "rollout")
-        for spec in (one for one in step.starts() if "volumes" in one and one["node"] in state.nodes):
-            self.disks.keep(state.nodes[spec["node"]].host, spec)
+        for host, spec in _started(step) if self.disks.own else ():
+            self.disks.at[host, spec["node"]].healthy = version(spec["image"])
         self.disks.follow(before, state, removed, own=isinstance(goal, MoveGoal))
-        for host, part in step.participants.items():
+        for part in step.participants.values():
             for name in part["stages"].get("stop", {}).get("nodes", ()):
-                self.disks.stop(host, name, returns=name in step.returning.get(host, ()))
+                self.disks.stop(name)

@@ -1,0 +1,156 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What the histories of a database have found about restores, new volumes and hosts that were given up, each alone."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from odyssey.model.snapshot import Snapshot
+from odyssey.planning.documents import whole_intent
+from odyssey.planning.goals import Goal, HomeGoal, HostGoal, InventoryGoal, LoseHostGoal, RestartGoal, ScaleGoal
+from odyssey.planning.goals.homes import SharedHomeGoal
+from odyssey.planning.steps import PlanOptions, PlanRefused
+from odyssey.services import Wish
+from odyssey.settling.members import Member
+from tests.unit.deciding.disks import DB, SHARE, Disks, home
+from tests.unit.deciding.slow_cluster import SlowCluster
+from tests.unit.planning.test_settling import settled
+from tests.unit.planning.wishes import apply_platform
+from tests.unit.planning.worlds import Json, World, inventory, network, platform
+
+
+def scale(count: int) -> Goal:
+    return ScaleGoal("shop", "db", count)
+
+
+class Shop:
+    """A database whose first node is on h1, and a backup of that."""
+
+    def __init__(self, count: int = 1, *, shared: bool = False, most: int = 3) -> None:
+        self.cluster = SlowCluster(World(), disks=Disks(own=not shared, shared=shared))
+        self.kind: Json = {"volumes": {"/a": {"shared": SHARE.name}}} if shared else {"stateful": {"volume": "/a"}}
+        self.do(self.document(count=count, most=most))
+        self.backup = self.state
+
+    @property
+    def state(self) -> Snapshot:
+        return self.cluster.world.state
+
+    def document(self, **more: Any) -> Wish:
+        return apply_platform(platform({"db": network(1, image="db:1", update={}, **self.kind, **more)}))
+
+    def do(self, *wishes: Wish | Goal, new: bool = False, looks: int = 6) -> None:
+        for one in wishes:
+            self.cluster.refresh()
+            self.cluster.pursue(one if isinstance(one, Goal) else one.goal(self.state), PlanOptions(new_volumes=new))
+            self.cluster.go(looks)
+
+    def lose(self, host: str, *, fenced: bool = True) -> None:
+        self.cluster.lost |= {host: "no power"} if fenced else {}
+        self.cluster.world.state = replace(self.state, present=self.state.present - {host})
+        self.cluster.go(1)
+
+    def restore(self, *back: str, adopt: bool = True) -> str:
+        """Returns the notes."""
+        present = self.state.present.union(back)
+        heard = {host: Member(one) for host, one in self.cluster.journals.items() if host in present}
+        heard["controller"] = Member(whole_intent(self.state))
+        state, found = settled(self.backup, heard, adopt=adopt, seq=self.backup.index)
+        self.cluster.world.state = replace(state, index=self.state.index, present=present)
+        return "\n".join(found.notes)
+
+
+def test_a_volume_that_is_newer_than_the_backup_is_waited_for() -> None:
+    (shop := Shop()).do(scale(2), scale(1))
+    shop.restore()
+    shop.lose("h2")
+    with pytest.raises(PlanRefused, match="shop-db-2-data on h2"):
+        shop.do(scale(2))
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_new_volume_counts_though_its_host_was_lost_until_the_restore(shared: bool) -> None:
+    (shop := Shop(shared=shared)).do(scale(0))
+    shop.lose("h1")
+    shop.do(scale(1), new=True)
+    shop.lose("h2")
+    shop.restore("h1", "h2")
+    assert home(shop.state, SHARE.node if shared else "shop-db-1") == "h2"
+
+
+def test_after_a_restore_nobody_waits_for_the_dead_host_that_a_node_has_left() -> None:
+    (shop := Shop()).do(HomeGoal("shop", "db", "shop-db-1", "h2"))
+    shop.lose("h1")
+    shop.restore()
+    shop.do(HostGoal("h2", "draining", stops=True), HostGoal("h2", "open"))
+    assert shop.state.admitted(DB)
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_nor_for_one_that_was_given_up_and_is_still_in_the_file_of_the_inventory(shared: bool) -> None:
+    (shop := Shop(shared=shared)).lose("h1")
+    shop.do(LoseHostGoal("h1"), scale(1), new=True)
+    shop.do(InventoryGoal(inventory()), RestartGoal("shop", "db", 1))
+    assert [node.revision for node in shop.state.admitted(DB)] == [2]
+
+
+def test_a_lost_node_that_was_given_up_before_the_backup_is_not_wanted_again() -> None:
+    (shop := Shop(3)).lose("h3")
+    shop.do(scale(2))
+    shop.backup = shop.state
+    shop.do(scale(1))
+    shop.restore()
+    assert shop.state.networks[DB].count == 1
+
+
+def test_nor_does_a_standby_node_count_that_is_lost_with_a_shared_volume() -> None:
+    shop = Shop(shared=True)
+    shop.do(shop.document(standby=1))
+    shop.backup = shop.state
+    shop.lose("h1")
+    shop.restore()
+    assert shop.state.networks[DB].count == 1
+
+
+def test_a_node_whose_host_was_given_up_stays_wanted() -> None:
+    (shop := Shop()).lose("h1")
+    shop.do(LoseHostGoal("h1"))
+    assert "waits for shop-db-1" in shop.restore()
+
+
+@pytest.mark.parametrize(("goal", "count"), [(HostGoal("h1", "draining", stops=True), 2), (scale(0), 0)])
+def test_nodes_with_only_a_shared_volume_stay_wanted_if_they_were_to_start_again(goal: Goal, count: int) -> None:
+    (shop := Shop(2, shared=True)).do(RestartGoal("shop", "db", 1), goal, looks=20)
+    assert not shop.state.nodes and "shop-db-2, whose data is on h1" in shop.restore()
+    assert shop.state.networks[DB].count == count
+
+
+@pytest.mark.parametrize(("stopped", "count"), [("h1", 2), ("h3", 1)])
+def test_the_count_of_the_store_does_not_give_up_its_node_for_a_newer_one(stopped: str, count: int) -> None:
+    (shop := Shop()).do(scale(2), HostGoal(stopped, "draining", stops=True))
+    assert ("node rm shop-db-2" in shop.restore(adopt=False)) is (count == 2)
+    assert shop.state.networks[DB].count == count
+
+
+def test_an_old_maximum_takes_no_node_with_a_volume_for_the_surge_of_an_update() -> None:
+    shop = Shop(most=1)
+    shop.do(shop.document(count=2), shop.document(count=2, environment={"V": "2"}), looks=4)
+    shop.restore()
+    assert shop.state.networks[DB].count == 2
+
+
+@pytest.mark.parametrize("fenced", [False, True])
+def test_no_new_shared_volume_begins_while_nodes_may_run_on_the_old_one(fenced: bool) -> None:
+    (shop := Shop(shared=True)).lose("h1", fenced=fenced)
+    with pytest.raises(PlanRefused, match="host rm h1 --lost"):
+        shop.do(scale(2), new=True)
+
+
+def test_a_new_shared_volume_is_no_old_copy() -> None:
+    (shop := Shop(shared=True)).do(scale(0), SharedHomeGoal("shop", SHARE.name, "h2"))
+    shop.lose("h2")
+    shop.do(scale(1), new=True)
+    assert home(shop.state, SHARE.node) == "h3"
