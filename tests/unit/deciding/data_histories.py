@@ -200,7 +200,7 @@ class DataHistory:
         serving = {node.name for node in (*state.admitted(DB), *state.draining(DB))}
         serving -= {node.name for node in backup.draining(DB) if node in state.draining(DB)} - wanted(backup)
         if not adopt:
-            return disks.owed & wanted(backup)
+            return disks.owed.intersection(sorted(wanted(backup))[: backup.networks[DB].count])
         unnoted = disks.dismissed.difference(*(one.starting for one in heard.values()))
         known = {name for name in wanted(backup) if all(one in disks.writes for one in disks.of(name))}
         return disks.owed & {*(known - unnoted), *serving}
@@ -278,6 +278,8 @@ class DataHistory:
         for name in sorted(cluster.disks.owed - {node.name for node in state.admitted(DB)}):
             host, *others = {home(state, one) for one in cluster.disks.of(name)}
             closed = others or host not in state.present or host in state.cut or state.use(host).stops
+            if cluster.disks.shared and state.undone_tasks(DB, state.rollout(DB).safe):  # as docs/platform.md tells
+                closed = closed or state.use(host).use != OPEN
             assert hindered or closed, f"left down: {name}, {found.waits}"
 
     def _mend(self) -> None:
