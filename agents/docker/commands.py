@@ -83,8 +83,7 @@ async def hang_up(process: Process, grace: float) -> None:
     """End a session as a terminal does that is closed; what still runs after `grace` seconds is killed."""
     loop = asyncio.get_running_loop()
     end = loop.time() + grace
-    # All stand still for it: else the last of a pipeline takes the end of the first for that of its input.
-    await asyncio.to_thread(process.signal, signal.SIGSTOP, signal.SIGHUP, signal.SIGCONT)
+    await asyncio.to_thread(process.signal, signal.SIGHUP)
     while process.runs and loop.time() < end:
         await asyncio.sleep(_POLL)
     if process.runs:
@@ -165,10 +164,18 @@ class _Command(Attached):
         return {"code": KILLED if code is None else code}
 
     async def close(self) -> None:
+        reading = asyncio.create_task(self._discard(), name="last output of a command")
         try:
             await finished(asyncio.create_task(self._end(), name="end of a command"))
         finally:
+            reading.cancel()
             self._line.close()  # last: it ends the input, and psql would commit the half that it has
+
+    async def _discard(self) -> None:
+        """Else one that prints as it tidies up hangs until it is killed."""
+        with contextlib.suppress(DockerError):
+            while await self._line.read():
+                pass
 
     async def _end(self) -> None:
         try:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Self
 
 _PROC = Path("/proc")
-_PARENT, _SESSION, _BEGAN, _CAUGHT = 1, 3, 19, 31  # fields of /proc/PID/stat behind the name
+_PARENT, _GROUP, _SESSION, _BEGAN, _CAUGHT = 1, 2, 3, 19, 31  # fields of /proc/PID/stat behind the name
 _FULL_ID = re.compile("[0-9a-f]{64}")
 _MOST_DESCENDANTS = 16  # that are looked at: a program is among the first below its shell
 
@@ -46,14 +46,20 @@ class Process:
         """Whether it has not ended."""
         return self.find(self.pid, self.container) == self
 
-    def signal(self, *numbers: signal.Signals) -> None:
-        """Send each signal in turn to all processes of the session; what left it, as daemons do, stays."""
+    def signal(self, number: signal.Signals) -> None:
+        """Send a signal to all processes of the session; what left it, as daemons do, stays.
+
+        To each group at once: else the last of a pipeline takes the end of the first for that of its input.
+        """
         fields = _fields(self.pid)
         if fields and int(fields[_BEGAN]) != self.began:
             return  # the number is another's, so nothing of the session is left
-        for number in numbers:
-            for pid in _session(self.pid):
-                send(pid, self.container, number)
+        told = set()
+        for pid, group in _session(self.pid):
+            if group not in told and _belongs(pid, self.container):
+                told.add(group)
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(group, number)
 
 
 def is_alive(pid: int, container: str) -> bool:
@@ -185,10 +191,11 @@ def send(pid: int, container: str, number: int) -> None:
         os.close(descriptor)
 
 
-def _session(leader: int) -> Iterator[int]:
+def _session(leader: int) -> Iterator[tuple[int, int]]:
+    """Its processes, each with its group; no group reaches beyond a session."""
     for entry in _PROC.iterdir():
         if entry.name.isdigit() and (fields := _fields(int(entry.name))) and int(fields[_SESSION]) == leader:
-            yield int(entry.name)
+            yield int(entry.name), int(fields[_GROUP])
 
 
 def _fields(pid: int) -> list[str]:

@@ -165,6 +165,18 @@ async def test_input_that_breaks_off_does_not_seem_whole(hub: Hub, host: DockerH
         assert await execute(hub, "ls", "/dev/shm") == ([], {"code": 0}), script
 
 
+async def test_a_command_whose_output_nobody_reads_can_tidy_up(hub: Hub, host: DockerHost, agent: Agent) -> None:
+    """Nor is it stopped for that: su would stop itself in turn, and stay so."""
+    agent.driver._commands._grace = 10
+    tidy = "head -c 9000000 /dev/zero; : > /dev/shm/tidy; exit"
+    script = f"trap ': > /dev/shm/stopped' CONT; trap 'hung=1' HUP; echo; until [ $hung ]; do sleep 0.1; done; {tidy}"
+    before = len(processes(host))
+    async with hub.stream("h1", "exec", {"node": NODE, "command": ["sh", "-c", script]}) as stream:
+        await stream.read()
+    await until(lambda: len(processes(host)) == before)
+    assert await execute(hub, "ls", "/dev/shm") == ([(1, b"tidy\n")], {"code": 0})
+
+
 async def test_an_agent_that_was_killed_ends_later_what_it_left(hub: Hub, host: DockerHost, agent: Agent) -> None:
     async with hub.stream("h1", "exec", {"node": NODE, "command": ["sleep", "984"]}) as stream:
         folder = agent.folder / "state/commands"
