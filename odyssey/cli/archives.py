@@ -128,6 +128,8 @@ def _root(source: str, target: str, path: Path, *, directory: bool) -> Path:
     if path.is_dir():
         # Not the name in the archive: a host that was broken into would say .bashrc.
         return path if names_contents(source) else path / os.path.basename(os.path.normpath(f"/{source}"))
+    if os.path.exists(target) and not path.is_file():  # root would replace /dev/null
+        raise _refused(f"{target} is no file or directory; to print a file: odysseyctl exec NODE cat {source}")
     if directory and path.exists():
         raise _refused(f"{source} is a directory, and {target} a file")
     if not path.parent.is_dir() or (target.endswith("/") and not directory):

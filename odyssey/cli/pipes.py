@@ -64,7 +64,9 @@ def converse(target: Target, talk: Callable[[Client], Awaitable[T]]) -> T:
         return asyncio.run(work())
     except RpcError as error:
         raise refusal(error) from error
-    except asyncio.CancelledError:
+    except asyncio.CancelledError as error:
+        if error.args:
+            raise Failure(str(error), Exit.FAILED) from None
         raise KeyboardInterrupt from None
 
 
@@ -112,17 +114,13 @@ def _read() -> bytes:
 def feed(stream: Stream, end: Callable[[], None]) -> None:
     """Send what comes from standard input into a stream as fast as it is taken, and call `end` after the last of it.
 
-    Input that breaks off has no end: the calling task is cancelled.
+    Input that breaks off has no end: the calling task is cancelled, with a reason that `converse` tells.
     """
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     assert task is not None, "a stream is used by a task"
 
-    def broken(error: OSError) -> None:
-        task.cancel()
-        Failure(f"cannot read the input: {error.strerror}", Exit.FAILED).show()
-
     def work() -> None:
-        last = end
+        last: Callable[[], object] = end
         try:
             while data := _read():
                 asyncio.run_coroutine_threadsafe(stream.write(data), loop).result()
@@ -130,7 +128,7 @@ def feed(stream: Stream, end: Callable[[], None]) -> None:
             return  # the stream has ended, or all of this
         except OSError as error:
             if error.errno != errno.EBADF:  # there is none, as under nohup
-                last = partial(broken, error)
+                last = partial(task.cancel, f"cannot read the input: {error.strerror}")
         with contextlib.suppress(RuntimeError):
             loop.call_soon_threadsafe(last)
 

@@ -3,9 +3,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import io
+import os
 import tarfile
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,7 +15,7 @@ import pytest
 
 from odyssey.cli.archives import pack, unpack
 from odyssey.cli.exits import Failure
-from odyssey.cli.pipes import feed
+from odyssey.cli.pipes import converse, feed
 from tests.waiting import until
 
 
@@ -29,6 +29,14 @@ def test_a_file_that_breaks_off_leaves_what_was_there(tmp_path: Path, before: di
     with tarfile.open(fileobj=half, mode="r|") as archive, pytest.raises(tarfile.ReadError):
         list(unpack(archive, "/dump", str(tmp_path)))
     assert {one.name: one.read_text() for one in tmp_path.iterdir()} == before
+
+
+def test_no_file_takes_the_place_of_a_device_or_a_pipe(tmp_path: Path) -> None:
+    os.mkfifo(pipe := tmp_path / "null")
+    whole = io.BytesIO(tarfile.TarInfo("dump").tobuf() + bytes(1024))
+    with tarfile.open(fileobj=whole, mode="r|") as archive, pytest.raises(Failure, match="no file or directory"):
+        list(unpack(archive, "/dump", str(pipe)))
+    assert pipe.is_fifo()
 
 
 def test_a_file_that_shrinks_while_it_is_sent_is_told(tmp_path: Path) -> None:
@@ -56,9 +64,8 @@ async def test_the_input_that_nohup_gives_is_empty(monkeypatch: pytest.MonkeyPat
     assert await fed(monkeypatch, OSError(errno.EBADF, "Bad file descriptor")) == b""
 
 
-async def test_an_input_that_fails_interrupts_the_command(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    with pytest.raises(asyncio.CancelledError):
-        await asyncio.create_task(fed(monkeypatch, b"delete ", OSError(errno.ESTALE, "Stale file handle")))
-    assert "cannot read the input: Stale file handle" in capsys.readouterr().err
+def test_an_input_that_fails_is_the_failure_of_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("odyssey.cli.pipes.Client.connect", AsyncMock())
+    stale = OSError(errno.ESTALE, "Stale file handle")
+    with pytest.raises((Failure, KeyboardInterrupt), match="cannot read the input: Stale file handle"):
+        converse(Mock(endpoints=[]), lambda _: fed(monkeypatch, b"delete ", stale))
