@@ -14,6 +14,7 @@ from odyssey.model.ipam import UNUSED
 from odyssey.model.platform import SCALE
 from odyssey.model.rules import NO_INVENTORY
 from odyssey.model.snapshot import Snapshot
+from odyssey.planning.operations import listed
 from odyssey.planning.steps import PlanRefused
 from schemas import Fault
 
@@ -101,6 +102,8 @@ def _choose_subnet(name: str, network: dict[str, Any], free: _Free) -> Iterator[
         yield fault(network_path(name, "subnet"), None, _OWNED)
     elif (chosen := free.subnet(4, min(SUBNET, longest), longest)) is None:
         expected = f"room for {nodes} addresses in what Odyssey owns: {', '.join(map(str, free.owned))}"
+        if free.routes:
+            expected += f", outside the routes of borders ({listed([str(one) for one in free.routes])}); or a subnet"
         yield fault(network_path(name, "subnet"), None, expected)
     else:
         network["subnet"] = str(chosen)
@@ -131,8 +134,9 @@ class _Free:
         taken += [ip_network(subnet, strict=False) for subnet in subnets]
         for border in fabric.borders.values():
             taken += [border.prefix, *((border.prefix6,) if border.prefix6 is not None else ())]
-            # A subnet would hide those clients. A route around all that is owned, such as 0.0.0.0/0, means the rest.
-            taken += [one for one in border.routes if self._is_part(one)]
+        # A subnet would hide those clients. A route around all that is owned, such as 0.0.0.0/0, means the rest.
+        self.routes = [one for border in fabric.borders.values() for one in border.routes if self._is_part(one)]
+        taken += self.routes
         self._taken = {version: sorted(_span(one) for one in taken if one.version == version) for version in (4, 6)}
         vlans = {fabric.transit_vlan, *fabric.native_vlans, *(one["vlan"] for one in documents if "vlan" in one)}
         vlans |= {border.vlan for border in fabric.borders.values() if border.vlan is not None}

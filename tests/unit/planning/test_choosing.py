@@ -63,6 +63,17 @@ def test_no_subnet_hides_clients_that_a_border_has_among_the_owned_addresses() -
     assert completed(SMALLEST, made.state)["networks"]["web"]["subnet"] == "172.16.4.0/24"
 
 
+def test_routes_that_leave_no_room_are_named_and_move_no_network() -> None:
+    made, document = world(), inventory()
+    made.wish(apply_platform(SMALLEST))
+    document["fabric"]["owned"] = {"subnets": ["172.16.0.0/12"]}
+    document["fabric"]["borders"]["edge"]["routes"] = ["172.16.0.0/13", "172.24.0.0/13"]
+    made.state = replace(made.state, inventory=Inventory.parse(document))
+    assert completed(SMALLEST, made.state)["networks"]["web"]["subnet"] == "172.16.0.0/24"
+    with pytest.raises(PlanRefused, match=r"routes of borders \(172.16.0.0/13"):
+        completed({**SMALLEST, "platform": "other"}, made.state)
+
+
 def test_what_a_document_says_is_left_free_for_it() -> None:
     made = world()
     made.wish(apply_platform(platform({"a": {"image": "demo:1"}, "b": network(1, subnet="172.16.0.0/16", vlan=2)})))
