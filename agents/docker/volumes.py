@@ -186,7 +186,8 @@ class Volumes:
             (spec, name, volume_facts(standing[name], notes.get(name), self._owner.cluster).network)
             for spec, name in needed if name in standing
         ]  # fmt: skip
-        return [self._objection(spec, name, owner) for spec, name, owner in found if owner != spec.owner_of(name)]
+        told = {name: self._objection(spec, name, owner) for spec, name, owner in found if owner != spec.owner_of(name)}
+        return list(told.values())  # one for each volume, however many nodes share it
 
     def _objection(self, spec: NodeSpec, name: str, network: str | None) -> str:
         if network is not None:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -148,3 +148,10 @@ async def test_copies_take_the_place_of_what_a_node_has_lost_here_before(tmp_pat
 )
 def test_a_note_that_cannot_be_true_does_not_make_a_copy_somebody_elses(name: str, note: str, believed: bool) -> None:
     assert volume_facts({"Name": name}, note, "lab").network == (note if believed else None)
+
+
+async def test_a_volume_that_nodes_share_is_refused_once(tmp_path: Path) -> None:
+    engine, shared = Shelf(tmp_path, "shared"), [SimpleNamespace(name="shared", path="/media")]
+    specs = [Mock(volumes=shared, local_volumes=shared, container={}) for _ in range(3)]
+    with patch.object(engine, "image", return_value=None):
+        assert len(await Volumes(engine, OWNER, VolumeNotes(tmp_path / "notes")).reasons(specs)) == 1
