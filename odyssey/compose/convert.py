@@ -35,7 +35,7 @@ _IN_URL = re.compile(r"://[^/\s:@]*:(?![${])[^/\s@]+@")
 _NO_PASSWORD = re.compile(r"_(FILE|LIFETIME|TTL)$|_RANDOM_ROOT_PASSWORD$|ALLOW_EMPTY_(ROOT_)?PASSWORD$")
 _IN_OPTION = re.compile(r"(?<!\S)--(?!no-)[\w.-]*(pass|password|secret|token)[= ][^\s$-]", re.IGNORECASE)
 _IN_SETTING = re.compile(  # with a value of its own: no variable, template, path, number or switch
-    r"""^[ \t"'-]{0,40}(?:\w[^\n#(]{0,200}=[\w.-]{1,60}[ ;]|[\w.-]{0,60})"""  # also after others, as libpq has them
+    r"""^[ \t"'-]{0,40}+(?:\w[^\n#(]{0,200}=[\w.-]{1,60}[ ;]|[\w.-]{0,60})"""  # also after others, as libpq has them
     r"""(?:(?:password|passwd|secret|token|(?:api|secret)_?key)["']? *[:=]|requirepass )"""
     r""" *["']?(?!(?:true|false|yes|no|on|off|null|none|\d{1,3})\b)\w(?![\w.]*[(\[])""",
     re.IGNORECASE | re.MULTILINE,
