@@ -158,7 +158,8 @@ class Commons:
             if names.isdisjoint(record.objects):
                 continue
             if record.state == "preparing":
-                return f"repeat later; if this mends what hangs there, odysseyctl tx abort {record.id} while it waits"
+                way_out = f"repeat this, and while it waits: odysseyctl tx abort {record.id}"
+                return f"repeat later. Only if that hangs and this mends it (it may be another's migration), {way_out}"
             if record.state == "committed" and (way := past_a_switch(record.id, record.state, record.awaited())):
                 return f"repeat it when transaction {record.id} has ended; {way}"
         return "repeat later"
