@@ -379,6 +379,8 @@ def _goals(outlook: Outlook, network: Network, step: Move) -> Iterator[Decision]
         yield Decision(RetireGoal(*names, (name,), reason), reason, f"retire {name}")
     if network.stateful and (step.remove or _is_bound(outlook, key, [nodes[name] for name in step.retire])):
         return  # volume or address is in use until the old node has ended
+    if any(outlook.fell_with_host(nodes[name]) for name in step.remove):
+        return  # while it is admitted it would keep its successor away from a host that is sound
     reason = _cause(outlook, network) if step.start else ""
     for name, revision in named(outlook, network, step.start):  # each by itself: the first that is ready serves first
         patience = patience_for(outlook, network, revision)

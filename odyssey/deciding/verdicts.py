@@ -66,11 +66,13 @@ def verdict(outlook: Outlook, node: NodeState) -> Verdict:
 def _others_went_on(outlook: Outlook, node: NodeState, network: Network) -> bool:
     """Whether a node that is starting again only takes requests from one that has served all the while.
 
-    So after a power cut of everything the fastest does not push the others out. Data, and a vote in a cluster, are
+    So where hosts boot together the fastest does not push the others out. Data, and a vote in a cluster, are
     back sooner if their node is left to start.
     """
     seen = outlook.sees(node)
     if node.phase != ADMITTED or seen.healthy is not False or network.stateful or network.clustered:
+        return False
+    if outlook.state.closed(node.host) is not None:  # its place would be lost, and there may be no other
         return False
     return any(one.healthy and one.seconds > seen.seconds for one in map(outlook.sees, _admitted(outlook, network)))
 

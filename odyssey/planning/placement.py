@@ -141,6 +141,11 @@ def _stops(snapshot: Snapshot, node: NodeState) -> bool:
     return node.phase == DRAINING or node_document(node.name) in snapshot.reserved
 
 
+def _goes(node: NodeState, network: Network) -> bool:
+    """Whether a node leaves its host for good: one with a volume may come back to it."""
+    return node.phase == DRAINING and not network.stateful
+
+
 def _or_successor(snapshot: Snapshot, network: Network) -> Network:
     """With the larger of both sizes: a node with a volume has stopped for an update because that room was there."""
     wanted = snapshot.made(network.key, snapshot.rollout(network.key).wanted) or network
@@ -245,9 +250,10 @@ class Allocator:
         return [*self._snapshot.nodes_of(network.key), *pending]
 
     def _spread(self, network: Network) -> _Spread:
-        """The nodes of a network. Those of other revisions do not count: they are on their way out."""
+        """The nodes of a network. Those on their way out do not count: they drain, or are of other revisions."""
         if (key := (network.key, network.revision)) not in self._spreads:
-            self._spreads[key] = self._counted(one for one in self._standing(network) if one.revision == key[1])
+            staying = (one for one in self._standing(network) if one.revision == key[1] and not _goes(one, network))
+            self._spreads[key] = self._counted(staying)
         return self._spreads[key]
 
     def _cluster(self, network: Network) -> _Spread:

@@ -7,7 +7,9 @@ from typing import Any
 
 import pytest
 
+from odyssey.deciding.decide import decide
 from odyssey.deciding.outlook import NodeSeen
+from odyssey.planning.goals import HostGoal
 from tests.unit.deciding.cluster import WELL, Cluster
 from tests.unit.planning.worlds import network, opening, platform, running
 
@@ -33,3 +35,23 @@ def test_they_stay_if_no_other_one_has_served_meanwhile(first: NodeSeen) -> None
 @pytest.mark.parametrize("more", [{"stateful": {"volume": "/a"}}, {"peers": opening(7), "control": {}}])
 def test_those_with_data_or_a_vote_stay(more: dict[str, Any]) -> None:
     assert admitted_beside(WELL, **more) == 3
+
+
+@pytest.mark.parametrize(("hosts", "count"), [(2, 2), (3, 6)])
+def test_their_successors_are_not_gathered_on_the_host_that_booted_first(hosts: int, count: int) -> None:
+    cluster = Cluster(running(platform({"app": network(1, count=count)}), hosts=hosts))
+    before = cluster.world.state.admitted("shop/app")
+    cluster.seen = {node.name: COLD for node in before if node.host != "h1"}
+    assert [one.goal.kind for one in cluster.step().goals] == ["withdraw"]  # a start beside it would count them
+    for decision in decide(cluster.look()).goals:
+        if decision.goal.kind == "start":  # while they drain
+            cluster.world.reach(decision.goal)
+    cluster.settle()
+    assert sorted(node.host for node in cluster.world.state.admitted("shop/app")) == sorted(one.host for one in before)
+
+
+def test_one_stays_whose_host_would_take_no_successor() -> None:
+    cluster = Cluster(running(platform({"app": network(1, count=3)})))
+    cluster.world.reach(HostGoal("h2", "cordoned"))
+    cluster.seen = {"shop-app-2": COLD}
+    assert not cluster.step().goals
