@@ -83,7 +83,7 @@ async def test_too_much_that_waits_is_refused_and_close_finishes_the_rest(tmp_pa
     assert values(tmp_path / "db") == [1, 2]
 
 
-async def test_the_log_is_moved_into_the_file_after_some_commits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_log_goes_into_the_file_after_some_commits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rdmp.groupcommit._PAUSE", 10.0)  # a busy machine makes pauses, and so an earlier checkpoint
     file, _ = await opened(tmp_path / "db")
     for value in range(210):
