@@ -32,13 +32,27 @@ class Run:
         return str(self.spec["node"])
 
     def is_at_home(self, state: Snapshot, key: str) -> bool:
-        """Whether the data is known to be on its host: no other agent is believed."""
+        """Whether the data is taken to be on its host."""
         network = state.network(key)
         if network is None or first_path(self.spec) != network.first_path:
             return False
         if network.own_paths:
             return state.networks[key].homes.get(self.node) == self.host
         return any(state.ties(share.key).get(share.node) == self.host for share in network.shares.values())
+
+
+def believed(store: Snapshot, state: Snapshot, key: str, agents: Mapping[str, Member]) -> set[str]:
+    """The hosts that may bring a revision of a network: the store, the controller or the host before names them.
+
+    The settled homes would not do, for any host becomes one by its own note.
+    """
+    network = state.network(key)
+    assert network is not None
+    hosts, homes = {node.host for node in state.nodes_of(key)}, store.homes()
+    for owner in (key, *(share.key for share in network.shares.values())):
+        for node, host in homes.get(owner, {}).items():
+            hosts |= {host, agents.get(host, Member()).documents.get(f"left/{node}", {}).get("to", host)}
+    return hosts
 
 
 def runs(store: Snapshot, agents: Mapping[str, Member], records: Sequence[TxRecord]) -> dict[str, list[Run]]:

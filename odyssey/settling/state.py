@@ -286,7 +286,8 @@ class _Settling:
     def revisions(self, runs: Mapping[str, Sequence[data.Run]], ran: Container[str]) -> None:
         """Give a revision to each node, and to what has run on data. `ran` are marks of tasks."""
         for key in self.state.networks:
-            own = (one for one in runs.get(key, ()) if self._adopt and one.is_at_home(self.state, key))
+            hosts = data.believed(self._store, self.state, key, self._agents) if self._adopt and key in runs else ()
+            own = (one for one in runs.get(key, ()) if one.host in hosts and one.is_at_home(self.state, key))
             # They come first and in their order, so that the later image gets the higher number.
             written = [(one, self._revision(key, one.spec, ran)) for one in own]
             told = (node for node in self.state.nodes_of(key) if node.name in self._held)
