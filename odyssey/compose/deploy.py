@@ -91,8 +91,8 @@ def _update(draft: Draft, value: Json, key: str) -> None:
         draft.changed(key, "a new node serves before an old one goes, where it has no volume")
     if "monitor" in value:
         found["soak"] = shapes.seconds(value["monitor"])
-    if value.get("failure_action") == "pause":
-        found["onFailure"] = "pause"
+    if (action := value.get("failure_action")) in ("pause", "rollback"):
+        found["onFailure"] = "pause" if action == "pause" else "undo"
     if "delay" in value:
         draft.changed(f"{key}.delay", 'left out: "soak" of "update" lets each new node serve before the next one comes')
     draft.document["update"] = found

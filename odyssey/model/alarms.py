@@ -410,7 +410,8 @@ def _rollouts(sight: Sight, prefix: str = "rollout/") -> Iterator[Alarm]:
         if rollout["state"] == PAUSED:
             text = f"the rollout of {key} is paused{because(why)}"
             remedy = f"odysseyctl rollout resume {key}, or odysseyctl rollout undo {key}"
-            remedy += " if the image from before can read the data" if rollout["reason"].startswith(ON_DATA) else ""
+            if rollout["reason"].startswith(ON_DATA):
+                remedy += " if the image from before can read the data, or apply a document that works"
             by_hand = rollout["reason"] == BY_HAND
             yield Alarm(Severity.MINOR if by_hand else Severity.MAJOR, f"rollout/{key}", text, remedy)
         elif rollout["state"] == FAILED:

@@ -195,6 +195,11 @@ class Network:
         """Whether its nodes have volumes on a host: they return there, and each ends before its successor starts."""
         return bool(self.own_paths or self.shares)
 
+    @property
+    def writes(self) -> bool:
+        """Whether its nodes can change a volume on a host."""
+        return bool(self.own_paths) or not all(share.read_only for share in self.shares.values())
+
     def volumes(self, node: str) -> dict[str, str]:
         """The names of a node's own volumes by path."""
         return {path: volume_name(node, None if path == self.first_path else path) for path in self.own_paths}

@@ -56,7 +56,8 @@ def converted(snapshot: Snapshot, key: str, back: int, failed: Container[int] = 
     decided = snapshot.expecting({})  # a start that goes on is among the begun, and may be of a revision that fails
     last = {name: own_revision(decided, key, name, failed) for name in {*snapshot.ties(key), *state.returning}}
     last |= {node.name: node.revision for node in snapshot.nodes_of(key)}
-    return sorted(name for name, number in last.items() if not same_image(snapshot, key, number, back))
+    writers = (name for name, number in last.items() if (snapshot.made(key, number) or network).writes)
+    return sorted(name for name in writers if not same_image(snapshot, key, last[name], back))
 
 
 def older_image_notes(now: Snapshot, after: Snapshot) -> Iterator[str]:

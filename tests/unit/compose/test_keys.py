@@ -33,6 +33,7 @@ from tests.unit.compose.support import SHOP, Json, made, networks, service, told
         ("logging: {options: {max-size: 20m}}", {"logs": {"maxMiB": 20}}),
         ("deploy: {update_config: {parallelism: 2, failure_action: pause, monitor: 10s}}",
          {"update": {"maxSurge": 2, "soak": 10.0, "onFailure": "pause"}}),
+        ("deploy: {update_config: {failure_action: rollback}}", {"update": {"maxSurge": 1, "onFailure": "undo"}}),
     ],
 )  # fmt: skip
 def test_keys_with_a_word_of_their_own(said: str, found: Json) -> None:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -16,7 +17,9 @@ from tests.unit.deciding.test_away import NEW, serving, updating
 from tests.unit.deciding.test_way_back import db
 from tests.unit.planning.test_settling import goes_on, members, settled
 from tests.unit.planning.wishes import apply_platform
-from tests.unit.planning.worlds import Json, World, running
+from tests.unit.planning.worlds import Json, World, network, platform, running
+
+WRITES, READS = {"shared": "m"}, {"shared": "m", "readOnly": True}
 
 
 def failing(cluster: Cluster, revision: int) -> tuple[str, dict[int, int]]:
@@ -99,3 +102,33 @@ def test_an_earlier_revision_that_came_again_since_the_backup_counts_as_the_late
     state = settled(backup.world.state, members(world) | {"h1": Member({"volume/shop-db-1-data": note})})[0]
     (after := goes_on(world, state)).go(4)
     assert serving(after.world) == {1: 2}
+
+
+def mounting(volume: Json, count: int = 2, **more: Any) -> Json:
+    return platform({"db": network(1, count=count, volumes={"/m": volume}, **more)})
+
+
+@pytest.mark.parametrize(("volume", "end"), [(WRITES, PAUSED), (READS, FAILED)])
+def test_a_shared_volume_counts_unless_it_is_only_read(volume: Json, end: str) -> None:
+    cluster = Cluster(world := running(mounting(volume)))
+    world.wish(apply_platform(mounting(volume, **NEW)))
+    cluster.go(4)
+    assert 2 in serving(world).values()
+    assert failing(cluster, 2)[0] == end
+
+
+@pytest.mark.parametrize("volume", [{}, WRITES])
+@pytest.mark.parametrize("who", ["home", "heir", "stranger"])
+def test_a_host_brings_no_revision_by_its_own_word_that_it_has_the_data(volume: Json, who: str) -> None:
+    home = (world := running(mounting(volume))).state.nodes["shop-db-2"].host
+    spec = members(world)[home].documents["node/shop-db-2"]["spec"] | {"image": "other:1", "imageId": None}
+    world.wish(apply_platform(mounting(volume, 1)))
+    heard, name = members(world), spec["volumes"][0]["name"]
+    said = {home if who == "home" else "h3": {f"volume/{name}": {"used": "2026", "seq": 11, "spec": spec}}}
+    if who == "heir":
+        node, key = name.rpartition("-")[0], "shop/m-shared" if volume else "shop/db"
+        said[home] = {f"left/{node}": {"network": key, "node": node, "to": "h3", "seq": 10}}
+    heard |= {host: Member({**heard[host].documents, **more}) for host, more in said.items()}
+    state, found = settled(world.state, heard, seq=9)
+    assert ("other:1" in str(state.documents())) is (who != "stranger")
+    assert ("a later image, other:1" in str(found.notes)) is (who == "stranger")
