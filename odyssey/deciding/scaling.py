@@ -19,7 +19,7 @@ from odyssey.model.revisions import CANARY
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.thresholds import DOWN_AFTER
 from odyssey.planning.counts import users_first
-from odyssey.planning.targets import beyond
+from odyssey.planning.targets import missed
 from rdmp.texts import plural
 
 
@@ -214,11 +214,10 @@ def _shrunk(network: Network, standing: Standing, now: float) -> Standing:
 
 
 def _whole(network: Network, standing: Standing, state: Snapshot) -> Standing:
-    """The same, unless a lower count would give up a node that is away, and keep a higher one with other data."""
-    away = state.networks[network.key].returning
-    if not (away and 0 < standing.count < standing.was and beyond(state, network, standing.count)):
+    """The same, unless a lower count would stop a node with data of its own while another one does not serve."""
+    if (away := missed(state, network, standing.count)) is None:
         return standing
-    return replace(standing, count=standing.was, reason=f"{standing.reason}; but {min(away)} has to come back first")
+    return replace(standing, count=standing.was, reason=f"{standing.reason}; but {away} has to come back first")
 
 
 def _compared(network: Network, standing: Standing, state: Snapshot) -> Standing:

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from odyssey.deciding.recommendations import Load, watched
@@ -51,7 +51,7 @@ class Scaled:
     @property
     def admitted(self) -> bool:
         """Whether standby nodes were admitted by it."""
-        return bool(self.workflow["nodes"])
+        return self.goal.count > self.goal.was and bool(self.workflow["nodes"])
 
 
 class Scaler:
@@ -100,7 +100,8 @@ class Scaler:
 
     def once(self) -> None:
         """Look once, and begin what is wanted."""
-        state, now = self._view.state(), time.time()
+        present, now = frozenset(self._hub.connected("agent")), time.time()
+        state = replace(self._view.state(), present=present, ill=self._engine.ill, cut=self._engine.cut)
         networks = (network for platform in state.platforms.values() for network in platform.networks.values())
         self._reports.watch({network.key: metrics for network in networks if (metrics := watched(network))})
         if halted := self._engine.halt.why():  # publishers may not be able to repeat what they said

@@ -127,6 +127,15 @@ def beyond(snapshot: Snapshot, network: Network, count: int) -> tuple[NodeState,
     return tuple(node for node in admitted if node.name not in first)
 
 
+def missed(snapshot: Snapshot, network: Network, count: int) -> str | None:
+    """A node that has to serve before a threshold takes those `beyond` a count: nobody has asked for an outage."""
+    if not count or not (surplus := beyond(snapshot, network, count)):
+        return None
+    staying = (node for node in snapshot.admitted(network.key) if node not in surplus)
+    ill = (node.name for node in staying if snapshot.sick(node) or not snapshot.reachable(node.host))
+    return min((*snapshot.networks[network.key].returning, *ill), default=None)
+
+
 def ranked(snapshot: Snapshot, state: NetworkState, names: Collection[str]) -> list[str]:
     """Names of one network's nodes, the lowest first; last those that wait for a host which has left for good."""
     hosts = snapshot.inventory.hosts if snapshot.inventory is not None else {}

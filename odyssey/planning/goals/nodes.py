@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
@@ -12,7 +12,7 @@ from odyssey.model.faults import fault
 from odyssey.model.naming import network_document, network_key, node_document
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
-from odyssey.model.state import ADMITTED, DRAINING, NodeState
+from odyssey.model.state import ADMITTED, DRAINING
 from odyssey.model.thresholds import Hold
 from odyssey.planning.builder import Builder, store_node
 from odyssey.planning.counts import carriers, sequels
@@ -25,6 +25,7 @@ from odyssey.planning.targets import (
     Target,
     beyond,
     lineup,
+    missed,
     newcomers,
     to_count,
     to_lineup,
@@ -227,8 +228,9 @@ class CountGoal(NetworkGoal):
         surplus = beyond(now, network, count) if count else ()
         if nodes := [node for node in ready if node_document(node.name) not in now.reserved]:
             draft = turning(builder, nodes, ADMITTED)
+        elif down := missed(now, network, count):
+            raise PlanRefused(fault(f"$.networks.{key}", down, f"{down} to serve before a higher node goes"))
         elif surplus:
-            _require_well(now, key, surplus)
             draft = turning(builder, surplus, DRAINING)
         else:
             draft = Draft(f"set the count of {key}", ADD)
@@ -238,14 +240,6 @@ class CountGoal(NetworkGoal):
         builder.add(draft)
         builder.afterwards += sequels(builder.now, network)
         return map(network_document, builder.users([key])) if surplus else ()
-
-
-def _require_well(now: Snapshot, key: str, surplus: Container[NodeState]) -> None:
-    """Raises PlanRefused unless the nodes that stay serve: nobody has asked for an outage."""
-    staying = (node for node in now.admitted(key) if node not in surplus)
-    ill = (node.name for node in staying if now.sick(node) or not now.reachable(node.host))
-    if down := [*now.networks[key].returning, *ill]:
-        raise PlanRefused(fault(f"$.networks.{key}", down[0], f"{down[0]} to serve before a higher node goes"))
 
 
 @dataclass(frozen=True)

@@ -216,3 +216,14 @@ def test_no_plan_tells_of_a_wait_for_a_volume_that_the_network_has_no_more() -> 
     world.state = replace(world.state, present=world.state.present - {"h1"})
     made = world.wish(apply_platform(platform({"db": network(1, count=4, **NEW)})))
     assert not any("where the data is" in note for note in made.notes)
+
+
+@pytest.mark.parametrize("down", [{"ill": {"shop-app-1": "not healthy"}}, {"present": frozenset({"h2", "controller"})}])
+def test_no_threshold_asks_again_and_again_for_a_count_that_would_be_refused(down: Json) -> None:
+    app = network(1, scale={"min": 1, "max": 2}, thresholds=[CPU], stateful={"volume": "/data"})
+    loaded = Loaded(platform({"app": app}))
+    loaded.world.reach(ScaleGoal("shop", "app", 2))
+    state = loaded.world.state
+    holdings = {host: replace(one, unhealthy=down.get("ill", {})) for host, one in state.holdings.items()}
+    loaded.world.state, loaded.moves = replace(state, holdings=holdings, **down), False
+    assert loaded.go(90, tick=1) == 2 and "shop-app-1 has to come back first" in loaded.reason
