@@ -234,9 +234,9 @@ class Node(ServiceClass):
             count = self.count or 1
             standby = tuple(node.name for node in ready(snapshot, network)[:count])
             names = (*standby, *names_of(network, fresh(snapshot, network, count - len(standby))))
-            if not names:
-                way = "one with a volume is lost or still stops; wait for that, or name another one (--name)"
-                raise PlanRefused(fault(f"{_NODE}.count", count, f"a node that can start now: {way}"))
+            if len(names) < count:
+                way = "one with a volume is lost, stops or starts; wait for that, or name others (--name)"
+                raise PlanRefused(fault(f"{_NODE}.count", count, f"as many nodes that can start now: {way}"))
         admitted = {node.name for node in snapshot.admitted(network.key)}
         state = snapshot.networks[network.key]
         counted = admitted.union(filter(state.awaits, self._names(network)))  # else another one would come along

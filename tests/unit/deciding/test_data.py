@@ -190,10 +190,11 @@ def test_a_threshold_stops_no_node_while_one_that_would_stay_is_ill() -> None:
         plan(state, CountGoal("shop", "db", 2, 1, "idle"))
 
 
-def test_node_add_does_not_succeed_without_a_node_while_one_is_lost() -> None:
+@pytest.mark.parametrize("count", [1, 2])
+def test_node_add_does_not_succeed_with_fewer_nodes_while_one_is_lost(count: int) -> None:
     lose(world := running(db(2)), "h2")
     with pytest.raises(PlanRefused, match="--name"):
-        world.wish(add_nodes("shop", "db", 1))
+        world.wish(add_nodes("shop", "db", count))
 
 
 def test_to_add_a_node_by_name_that_is_awaited_brings_no_further_one() -> None:
