@@ -167,7 +167,7 @@ def stuck(outlook: Outlook, network: Network) -> Wait | None:
     """Why some node cannot be replaced, which says nothing of the revision that it shall have; None if all can be."""
     state, nodes = outlook.state, outlook.state.nodes_of(network.key)
     if network.stateful:
-        left = sorted((node.name, node.host) for node in state.left_behind() if node.key == network.key)
+        left = sorted((node.name, node.host) for node in state.left_behind(network.key))
         if network.own_paths:  # nothing waits for one that was given up
             left = [(name, host) for name, host in left if name in state.networks[network.key].returning]
         if away := [name for name, host in left if host not in state.present]:

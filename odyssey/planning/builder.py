@@ -341,7 +341,7 @@ def returning(now: Snapshot, after: Snapshot, state: NetworkState, served: Conta
         return {}
     # One that is withdrawn now is noted now: of several that drain, nothing would tell later which is too many.
     draining = {node.name for node in now.draining(state.key) if node.name in after.nodes}
-    known = {node.name: str(node.address) for node in now.left_behind() if node.key == state.key}
+    known = {node.name: str(node.address) for node in now.left_behind(state.key)}
     known |= {node.name: str(node.address) for node in now.nodes_of(state.key, ADMITTED, DRAINING)}
     known |= state.returning
     admitted = {node.name for node in after.admitted(state.key)}

@@ -105,7 +105,7 @@ def coming_back(snapshot: Snapshot, network: Network, count: int) -> set[str]:
         return set()
     state = snapshot.networks[key]
     names = dict.fromkeys((*ranked(snapshot, state, state.returning), *(node.name for node in snapshot.draining(key))))
-    lost = {node.name for node in snapshot.left_behind() if node.key == key and network.peers}
+    lost = {node.name for node in snapshot.left_behind(key) if network.peers}
     return set(list(names)[: max(0, count - len(snapshot.admitted(key)))]) - lost
 
 
@@ -194,7 +194,7 @@ def fresh(snapshot: Snapshot, network: Network, count: int) -> tuple[int, ...]:
     names.difference_update(node.name for node in ready(snapshot, network))  # those are admitted before any starts
     if network.stateful:
         names.update(node.name for node in snapshot.draining(network.key))
-        names.update(node.name for node in snapshot.left_behind() if node.key == network.key)
+        names.update(node.name for node in snapshot.left_behind(network.key))
     back = [node_ordinal(network.platform, network.name, name) for name in sorted(names - taken)]
     free = free_ordinals(network.platform, network.name, taken.union(names))
     down = network.peers and state is not None and state.returning and not snapshot.admitted(network.key)

@@ -295,7 +295,7 @@ def not_renewed(now: Snapshot, keys: Iterable[str]) -> Iterator[str]:
     """Why --new-volume does nothing for nodes of these networks whose volumes are out of reach: they do not start."""
     for key in sorted(now.networks.keys() & keys):
         state = now.networks[key]
-        left = (one for one in now.left_behind() if one.key == key and one.name in state.returning)
+        left = (one for one in now.left_behind(key) if one.name in state.returning)
         hosts = {one.name: one.host for one in left} | {one.name: one.host for one in now.admitted(key)}
         for name, host in sorted(one for one in hosts.items() if one[0] in now.ties(key)):
             if host not in now.present:

@@ -32,7 +32,7 @@ def still_wanted(store: Snapshot, now: Snapshot, key: str, agents: Mapping[str, 
     leaving = {node.name for node in store.draining(key)} - wanted.keys()
     draining = {node.name: str(node.address) for node in now.draining(key) if node.name not in leaving}
     stopped = _stopped(now, key, agents)
-    lost = {node.name for node in now.left_behind() if node.key == key}
+    lost = {node.name for node in now.left_behind(key)}
     found = {}
     for name in sorted({*wanted, *draining} - {node.name for node in now.admitted(key)}):
         if (home := now.home_of(key, name)) is None:

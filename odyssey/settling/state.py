@@ -350,8 +350,8 @@ class _Settling:
         state, network, store = self.state.networks[key], self.state.network(key), self._store
         assert network is not None
         admitted = {node.name for node in self.state.admitted(key)}
-        waiting = {one.name for one in self.state.left_behind() if one.key == key and network.stateful}
-        waiting -= {one.name for one in store.left_behind()} - state.returning.keys()  # given up before the backup
+        waiting = {one.name for one in self.state.left_behind(key) if network.stateful}
+        waiting -= {one.name for one in store.left_behind(key)} - state.returning.keys()  # given up before the backup
         if not network.own_paths:  # with data of its own it may have served since
             waiting -= {node.name for node in store.standby(key)}
         scaled = len(admitted) != len(store.nodes_of(key, ADMITTED))

@@ -14,15 +14,15 @@ _LATEST = "9999"
 """Moves and containers have no time. Where clocks decide they win, unless a later note shows that they are past."""
 
 
-def traces(state: Snapshot, agents: Mapping[str, Member], seq: int) -> tuple[dict[str, Mapping[str, str]], Noted]:
+def traces(state: Snapshot, agents: Mapping[str, Member], seq: int) -> tuple[dict[str, dict[str, str]], Noted]:
     """By network a host that each node's volumes have been on, and by node the notes of their use on each host."""
-    homes, noted = state.homes(), Noted()
+    homes, noted = {key: dict(one) for key, one in state.homes().items()}, Noted()
     for host, agent in sorted(agents.items()):
         for volume, note in (*below(agent.documents, "volume/").items(), *_mounted(agent, seq)):
             noted.setdefault(node := volume.rpartition("-")[0], []).append((host, note))
             # Without a home, its node would begin with an empty one on a day when that host is away.
             if note.get("seq", 0) > seq and (key := _owner(state, str(note.get("platform")), volume)):
-                homes[key] = {node: host, **homes.get(key, {})}
+                homes.setdefault(key, {}).setdefault(node, host)
     for host, agent in sorted(agents.items()):
         for move in (one for one in below(agent.documents, "left/").values() if one["seq"] > seq):
             key, node = move["network"], move["node"]
@@ -30,7 +30,7 @@ def traces(state: Snapshot, agents: Mapping[str, Member], seq: int) -> tuple[dic
             if node_ordinal(platform, network, node) is None:
                 continue
             if host in dict(noted.get(node, ())):  # there are two copies, and the store may know of neither
-                homes[key] = {node: host, **homes.get(key, {})}
+                homes.setdefault(key, {}).setdefault(node, host)
             own = (one for _, one in noted.get(node, ()) if one.get("platform") in (None, platform))
             # A host that is heard knows better: they may be removed by now.
             if move["to"] not in agents and all(one.get("seq", 0) <= move["seq"] for one in own):
