@@ -75,6 +75,11 @@ class Decoder:
         """Whether a frame has begun and not ended."""
         return bool(self._buffer)
 
+    def keep(self, data: bytes) -> int:
+        """Take bytes for the next ``feed``; returns how many wait for it."""
+        self._buffer += data
+        return len(self._buffer)
+
     def feed(self, data: bytes) -> Iterator[dict[str, Any]]:
         """Take bytes, yield every object that is now complete; raises FrameError at the first fault."""
         self._buffer += data

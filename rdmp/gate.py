@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
 from rdmp.messages import MIN_MESSAGE_BYTES, PROTOCOL_OLDEST, PROTOCOL_VERSION, Hello
-from rdmp.roles import name_fault
+from rdmp.ratelimit import RateLimiter
+from rdmp.roles import ROLES, name_fault
 from rdmp.rpc import RpcError
 from rdmp.tls import Caller, Certificate, Identity, host_of
 
@@ -20,6 +22,9 @@ MOVE_SECONDS = 15.0
 """For so long one that is back at another address may meet its own dead connection: twice the missed heartbeats."""
 REVIEW_SECONDS = 1.0
 """How often open connections are looked at. A timer for each would miss a wall clock that is set."""
+READING_MS, READING_MS_PER_MINUTE = 250, 30_000
+"""To read what one subject sends. Bytes are no measure: numbers take 20 times as long as a text."""
+_SUBJECTS_KEPT = 4096
 
 Check = Callable[[Caller], Caller]
 """Returns a caller that has a certificate, with its groups if it knows them, or raises RpcError to refuse it.
@@ -38,6 +43,7 @@ class Gate:
         """Addresses of connections that are not ended yet, for the call that has shut them out is being answered."""
         self._limit = connections
         self._clock = clock
+        self._reading = RateLimiter(READING_MS, READING_MS_PER_MINUTE, _SUBJECTS_KEPT)
         self._connections: Counter[Identity] = Counter()
         self._sessions: Counter[str] = Counter()  # the connections of users, by serial number
         self._shut_out: dict[Identity, tuple[float, Certificate]] = {}  # when it last came with one that is not good
@@ -80,6 +86,12 @@ class Gate:
         if identity.role == "user":
             self._sessions[certificate.serial] += 1
         return caller
+
+    def share(self, caller: Caller) -> Callable[[float], float] | None:
+        """Return what all connections of a subject have in common for ``Session.establish``; daemons are not paced."""
+        if caller.certificate is None or ROLES[caller.role].serves:
+            return None
+        return lambda seconds: self._reading.charge(caller.subject, time.monotonic(), 1000 * seconds)
 
     def leave(self, certificate: Certificate) -> None:
         """A connection that was admitted has ended."""

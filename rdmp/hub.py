@@ -428,7 +428,7 @@ class Hub(SessionOwner):
             old.refuse("replaced", f"{peer.name} connected again from {peer.origin.address}")
         limits = self.limits
         rate = limits.participant_messages_per_second if peer.participant else limits.messages_per_second
-        session.establish(limits.heartbeat, hello.limits, rate)
+        session.establish(limits.heartbeat, hello.limits, rate, self.gate.share(identity))
         version = min(hello.versions[1], PROTOCOL_VERSION)
         me, told = self.identity, told_limits(limits)
         session.send(Welcome(version, me.name, me.cluster, self.epoch, self._incarnation, limits.heartbeat, told))

@@ -11,6 +11,7 @@ import asyncio
 import dataclasses
 import math
 import socket
+import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -44,6 +45,7 @@ _WRITE_BYTES = 65536  # at most so much is given to the transport at once, so th
 _CLOSE_SECONDS = 2.0  # how long a closing connection may take to send what is left
 _SLOW_SECONDS = 1.0  # how long `slow_down` lasts
 _SLOW_MESSAGES, _SLOW_PAUSE = 10, 0.04  # meanwhile so many messages are read, and then none for so many seconds
+_FEW_BYTES = 4096  # are read also beyond a share: the thief of a session must not keep its owner from ending it
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +111,7 @@ class Session(asyncio.Protocol):
         self._frame_since = (0.0, -1)  # when a begun frame was first seen, and the messages until then
         self._offences = 0
         self._slow_until = 0.0
+        self._share: Callable[[float], float] | None = None
         self._pause: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._reason: str | None = None
@@ -132,15 +135,18 @@ class Session(asyncio.Protocol):
         self._owner.session_opened(self)
 
     def establish(
-        self, heartbeat: float, limits: Json | None = None, messages_per_second: float = math.inf
-    ) -> None:
+        self, heartbeat: float, limits: Json | None = None, messages_per_second: float = math.inf,
+        share: Callable[[float], float] | None = None,
+    ) -> None:  # fmt: skip
         """The handshake is over: begin heartbeats every ``heartbeat`` seconds; ``limits`` are what the peer told.
 
         A peer that sends more than ``messages_per_second`` is cut; whoever dialled the peer wants what it sends.
+        ``share`` is told the seconds that reading took, and returns for how long it has to pause.
         """
         self.established = True
         self._decoder.max_bytes = self._limits.max_message_bytes
         self._messages_per_second = messages_per_second
+        self._share = share
         self._last_beat = (self._loop.time(), self._messages)
         self.peer_max_bytes = min(largest_message(limits) or self.peer_max_bytes, self.peer_max_bytes)
         self.peer_stream_window = stream_window(limits)
@@ -280,22 +286,33 @@ class Session(asyncio.Protocol):
         self._silent_beats = 0
         if self._reason is not None:
             return
+        waiting = self._decoder.keep(data)
+        if self._share is None:
+            self._read()
+        elif waiting > _FEW_BYTES and (wait := self._share(0)):
+            self._pause_reading(min(wait, self._limits.heartbeat / 2))  # so that it does not count as silent
+        else:
+            began = time.monotonic()
+            self._read()
+            self._share(time.monotonic() - began)
+
+    def _read(self) -> None:
         try:
-            for value in self._decoder.feed(data):
+            for value in self._decoder.feed(b""):
                 if self.closing:
                     return
                 self._messages += 1
                 self._receive(value)
                 if self._messages % _SLOW_MESSAGES == 0 and self._loop.time() < self._slow_until:
-                    self._pause_reading()
+                    self._pause_reading(_SLOW_PAUSE)
                     return  # the decoder keeps the rest
         except FrameError as error:
             self.refuse(error.code, str(error))
 
-    def _pause_reading(self) -> None:
+    def _pause_reading(self, seconds: float) -> None:
         if self._pause is None and self._transport is not None and not self.closing:
             self._transport.pause_reading()
-            self._pause = self._loop.call_later(_SLOW_PAUSE, self._resume_reading, self._transport)
+            self._pause = self._loop.call_later(seconds, self._resume_reading, self._transport)
 
     def _resume_reading(self, transport: asyncio.Transport) -> None:
         self._pause = None
