@@ -13,6 +13,7 @@ from typing import Any
 from controller.answers.ends import End, policies_between
 from controller.compile.evaluate import Drop
 from controller.intent.fabric import Intent, L4Port, Phase, Policy
+from controller.intent.outside import LINK_LOCAL4, forges_link_local
 
 _NOT_ADMITTED = {
     Phase.STANDBY: "is standby: it runs, and nothing reaches it",
@@ -53,7 +54,8 @@ def reason_of(intent: Intent, asked: Question, drop: Drop) -> Reason:
             return Reason("port_down", text, "look at the cable and the device there: odysseyctl fabric show")
         if drop.entry is not None:
             return _otherwise(drop)
-    return _by_phase(intent, asked) or _by_policy(intent, asked) or _by_target(asked) or _otherwise(drop)
+    found = _by_phase(intent, asked) or _by_policy(intent, asked) or _by_target(asked) or _by_address(intent, asked)
+    return found or _otherwise(drop)
 
 
 def _by_phase(intent: Intent, asked: Question) -> Reason | None:
@@ -148,6 +150,15 @@ def _by_target(asked: Question) -> Reason | None:
     if binding.phase is Phase.DRAINING and asked.service.protocol == "tcp":
         text = f"{binding.node} is draining: its open connections go on, and it gets no new ones"
         return Reason("draining", text, "use another node of the network")
+    return None
+
+
+def _by_address(intent: Intent, asked: Question) -> Reason | None:
+    assert intent.inventory is not None
+    end = asked.source if asked.source.is_border else asked.target
+    if end.is_border and end.address in LINK_LOCAL4 and forges_link_local(intent, intent.inventory.borders[end.group]):
+        text = f"{end.address} is link-local, and a wider route lets in nothing from there"
+        return Reason("link_local", text, f"add {end.address}/32 to the routes of border {end.group} in the inventory")
     return None
 
 

@@ -12,6 +12,7 @@ from controller.compile.evaluate import Fabric, ip_packet
 from controller.entries.addresses import family_of
 from controller.intent.fabric import SwitchPort
 from tests.unit.controller import samples, single_tables
+from tests.unit.controller.test_controller_path import ask
 
 NOBODY = (
     "0.0.0.0", "127.0.0.1", "224.0.0.1", "255.255.255.255", "169.254.1.1", "169.254.169.253", "203.0.113.1",
@@ -86,3 +87,12 @@ def test_link_local_senders_need_more_than_a_default_route(
 
 def test_the_end_of_a_tunnel_tells_of_a_narrow_path_from_a_link_local_address() -> None:
     assert arrives("169.254.10.1", ip_proto=1, icmpv4_type=3, icmpv4_code=4)
+
+
+@pytest.mark.parametrize("profile", ["openvswitch", *single_tables.SINGLE])
+def test_a_path_tells_that_a_link_local_address_has_to_be_named(profile: str) -> None:
+    documents = single_tables.shop(profile) | {"reach/shop/app/edge": {**ASKS, "ports": HTTP}}
+    documents["inventory"]["fabric"]["borders"]["edge"]["routes"] = ["0.0.0.0/0"]
+    compilation = samples.compiled(documents)
+    for leg in (ask(compilation, "shop-app-1", LOCAL, 80)["back"], ask(compilation, LOCAL, "shop-lb-1", 80)["there"]):
+        assert leg["stop"]["remedy"] == f"add {LOCAL}/32 to the routes of border edge in the inventory"
