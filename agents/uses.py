@@ -60,15 +60,17 @@ class Uses:
         if node is not None:  # with one volume only, for it may be large
             first = [one.name for one in node.spec.volumes if one.name in whose and not one.read_only][:1]
             changes |= self.note(dict.fromkeys(first, node.spec.platform), seq, spec=node.spec.document, **returns)
-            changes |= self._sharer(node, kept, returns=told == tx)
+            changes |= self._sharer(node, kept, seq, returns=told == tx)
         return changes if told is None else {**changes, RETURNING_PREFIX + name: None}
 
-    def _sharer(self, node: Committed, volumes: Sequence[str], *, returns: bool) -> Changes:
+    def _sharer(self, node: Committed, volumes: Sequence[str], seq: int, *, returns: bool) -> Changes:
         """The note of a shared volume tells only of the last of its nodes that stopped."""
         name, shared = node.spec.node, {one.name for one in node.spec.volumes if one.shared}
         if returns and shared and shared.issuperset(volumes):
             self._sharers[name] = min(shared)
-            return {SHARER_PREFIX + name: {"platform": node.spec.platform, "volume": min(shared)}}
+            writes = any(one.shared and not one.read_only for one in node.spec.volumes)
+            run = {"seq": seq, "spec": node.spec.document} if writes else {}
+            return {SHARER_PREFIX + name: {"platform": node.spec.platform, "volume": min(shared), **run}}
         return {SHARER_PREFIX + name: None} if self._sharers.pop(name, None) else {}
 
     def erased(self, volume: str) -> Changes:

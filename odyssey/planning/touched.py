@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator
 
-from odyssey.model.revisions import BAD
+from odyssey.model.revisions import BAD, PAUSED
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NetworkState
 from odyssey.planning.images import image_of
@@ -29,7 +29,24 @@ def own_revision(snapshot: Snapshot, key: str, name: str, failed: Container[int]
         recent = number >= rollout.safe or name in snapshot.networks[key].returning  # not scaled away long ago
         if number == rollout.wanted or (recent and stored is not None and stored.outcome != BAD):
             return number
-    return rollout.safe
+    return _of_newcomer(snapshot, key, name, failed) if _mixes_on_shared(snapshot, key) else rollout.safe
+
+
+def _mixes_on_shared(snapshot: Snapshot, key: str) -> bool:
+    """Whether an update is not done, and even a new node writes into what others have written."""
+    rollout, network = snapshot.rollout(key), snapshot.network(key)
+    if rollout.wanted == rollout.safe or network is None:
+        return False
+    return not all(share.read_only for share in network.shares.values())
+
+
+def _of_newcomer(snapshot: Snapshot, key: str, name: str, failed: Container[int]) -> int:
+    """The earliest revision that still has the shared volumes, or had them last: none returns that has left them."""
+    state, safe = snapshot.networks[key], snapshot.rollout(key).safe
+    others = {*(node.name for node in snapshot.admitted(key)), *state.returning} or set(state.ran)
+    if name in others:
+        return safe
+    return max(safe, min((own_revision(snapshot, key, other, failed) for other in others), default=safe))
 
 
 def ahead(snapshot: Snapshot, key: str, failed: Container[int] = ()) -> set[str]:
@@ -48,16 +65,17 @@ def same_image(snapshot: Snapshot, key: str, first: int, second: int) -> bool:
     return one.image == other.image if None in ids else len(ids) == 1
 
 
-def converted(snapshot: Snapshot, key: str, back: int, failed: Container[int] = ()) -> list[str]:
-    """The nodes on whose data another image has run than that of the revision `back`, which may not read it."""
+def converted(snapshot: Snapshot, key: str, back: int, failed: Container[int] = ()) -> dict[str, int]:
+    """With their revisions, the nodes on whose data another image has run than that of `back`, in order."""
     state, network = snapshot.networks.get(key), snapshot.network(key)
     if state is None or network is None or not network.stateful:
-        return []
+        return {}
     decided = snapshot.expecting({})  # a start that goes on is among the begun, and may be of a revision that fails
-    last = {name: own_revision(decided, key, name, failed) for name in {*snapshot.ties(key), *state.returning}}
+    away = {*snapshot.ties(key), *state.returning, *(state.ran if network.shares else ())}
+    last = {name: own_revision(decided, key, name, failed) for name in away}
     last |= {node.name: node.revision for node in snapshot.nodes_of(key)}
     writers = (name for name, number in last.items() if (snapshot.made(key, number) or network).writes)
-    return sorted(name for name in writers if not same_image(snapshot, key, last[name], back))
+    return {name: last[name] for name in sorted(writers) if not same_image(snapshot, key, last[name], back)}
 
 
 def older_image_notes(now: Snapshot, after: Snapshot) -> Iterator[str]:
@@ -66,15 +84,23 @@ def older_image_notes(now: Snapshot, after: Snapshot) -> Iterator[str]:
         before = now.rollout(key).wanted
         if before == rollout.wanted or (made := after.made(key, rollout.wanted)) is None or not made.stateful:
             continue
-        if rollout.wanted < before and (names := converted(now, key, rollout.wanted)):
+        others = converted(now, key, rollout.wanted) if rollout.wanted < before else {}
+        if names := [name for name, number in others.items() if number > rollout.wanted]:
             yield f"{key} goes back to {made.image}, which may not read what a later image wrote for {listed(names)}"
         elif made.update.over_data and rollout.moving and not same_image(after, key, rollout.safe, rollout.wanted):
             yield f'{key} has "onFailure": "undo": then the image from before gets what {made.image} has written'
+        if now.rollout(key).state == PAUSED and rollout.moving and same_image(after, key, before, rollout.wanted):
+            old = (one.name for one in now.nodes_of(key) if not same_image(now, key, one.revision, before))
+            if names := sorted(old):  # who sets a secret does not think of the image
+                yield f"this ends the pause of {key}: {made.image} comes to the data of {listed(names)} too"
 
 
 def ran_after(now: Snapshot, after: Snapshot, state: NetworkState) -> dict[str, int]:
     """`NetworkState.ran` after a change. The start of a standby node leaves it alone, or it would hold the network."""
-    if not (names := {*state.homes, *state.returning}):
+    names = {*state.homes, *state.returning}
+    if _mixes_on_shared(now, state.key):
+        names.update(state.ran, (node.name for node in now.nodes_of(state.key)))
+    if not names:
         return {}
     names.difference_update(node.name for node in after.admitted(state.key))
     ended = {node.name: node.revision for node in now.nodes_of(state.key) if node.name not in after.nodes}

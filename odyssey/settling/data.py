@@ -61,8 +61,7 @@ def runs(store: Snapshot, agents: Mapping[str, Member], records: Sequence[TxReco
     undecided = {one.seq for one in records if one.state != "committed"}
     found: list[Run] = []
     for host, agent in sorted(agents.items()):
-        notes = (one for one in below(agent.documents, "volume/").values() if "spec" in one)
-        ended = sorted((Run(host, one["spec"], one.get("seq", 0)) for one in notes), key=lambda one: one.seq)
+        ended = sorted((Run(host, one["spec"], one.get("seq", 0)) for one in _stops(agent)), key=lambda one: one.seq)
         last = {one.node: one for one in ended if one.seq > newest or one.seq in undecided or one.node in store.nodes}
         for held in (*agent.ending, *below(agent.documents, "node/").values()):
             last[held["spec"]["node"]] = Run(host, held["spec"], held.get("seq") or 0)
@@ -77,6 +76,11 @@ def runs(store: Snapshot, agents: Mapping[str, Member], records: Sequence[TxReco
     return by_network
 
 
+def _stops(agent: Member) -> list[Json]:
+    """Its notes that tell what a node was made from when it stopped."""
+    return [one for kind in ("volume/", "sharer/") for one in below(agent.documents, kind).values() if "spec" in one]
+
+
 def paused(state: Snapshot, key: str, rollout: Rollout, ran: Sequence[int], now: str) -> Rollout:
     """The rollout, or a pause on the way to the latest revision that `ran` on data if it wants an earlier image."""
     later = [number for number in ran if number > rollout.wanted]
@@ -87,17 +91,21 @@ def paused(state: Snapshot, key: str, rollout: Rollout, ran: Sequence[int], now:
     return Rollout(rollout.safe, max(later), rollout.newest, PAUSED, reason=_LATER, at=now, by=BY)
 
 
-def remembered(state: Snapshot, key: str, ran: Iterable[tuple[Run, int]]) -> dict[str, Json | None]:
+def remembered(store: Snapshot, state: Snapshot, key: str, ran: Iterable[tuple[Run, int]]) -> dict[str, Json | None]:
     """The documents by which nodes return with the revision that `ran` on their data while an update waits."""
     network, rollout = state.networks[key], state.rollout(key)
     changes: dict[str, Json | None] = {}
+    if rollout.active:  # what the backup knows holds unless an agent knows better
+        gone = (node for node in store.nodes_of(key) if node.name not in state.nodes and state.home_of(key, node.name))
+        known = {node.name: node.revision for node in gone if node.revision > rollout.safe}
+        network = replace(network, ran={**network.ran, **known})
     for run, number in ran if rollout.active else ():
         revision, begun = state.revision(key, number), naming.begun_document(key, run.node)
         if revision is not None and revision.outcome == BAD and number <= rollout.wanted:  # it may have come again
             changes[naming.revision_document(key, number)] = replace(revision, outcome=None, reason="").document()
         if run.node in state.nodes:
             continue
-        if run.kept and run.node in network.homes:
+        if run.kept:
             network = replace(network, ran={**network.ran, run.node: number})
             later = [one for one in state.begun.get(f"{key}/{run.node}", ()) if one > number]
             changes[begun] = {"revisions": later} if later else None
@@ -126,10 +134,12 @@ def downgrades(state: Snapshot, key: str, found: Iterable[Run]) -> Iterator[str]
 
 def unknown(state: Snapshot, key: str, agents: Mapping[str, Member]) -> Iterator[str]:
     """Tell of wanted nodes of whose data no agent says what has run on it."""
-    for name, host in sorted(state.ties(key).items()):
-        agent = agents.get(host, Member())
-        if name in state.networks[key].returning or (name in state.nodes and host not in agents):
-            noted = (*below(agent.documents, "volume/").values(), *below(agent.documents, "node/").values())
+    network = state.network(key)
+    unheard = (node.name for node in state.nodes_of(key) if node.host not in agents)
+    for name in sorted({*state.networks[key].returning, *unheard}) if network is not None and network.writes else ():
+        if (host := state.home_of(key, name)) is not None:
+            agent = agents.get(host, Member())
+            noted = (*_stops(agent), *below(agent.documents, "node/").values())
             told = {one["spec"]["node"] for one in (*noted, *agent.ending) if "spec" in one}
             if name not in told.union(agent.starting):
                 yield (

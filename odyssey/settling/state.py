@@ -294,7 +294,7 @@ class _Settling:
             nodes = [replace(one, revision=self._revision(key, self._held[one.name]["spec"], ran)) for one in told]
             self._set({naming.node_document(node.name): node.document() for node in nodes})
             self._roll(key, nodes, [number for _, number in written])
-            self._set(data.remembered(self.state, key, written))
+            self._set(data.remembered(self._store, self.state, key, written))
         self.notes += tasks.doubts(self.state, self._unproven)
         for running in self.state.nodes.values():
             for share in made.shares.values() if (made := self.state.definition(running)) is not None else ():

@@ -27,9 +27,9 @@ class RunGoal(Goal):
 
     def plan(self, builder: Builder) -> Iterable[str]:
         """Nothing else waits for it."""
-        network = builder.now.made(key := network_key(self.platform, self.network))
-        if network is None:
+        if builder.now.made(key := network_key(self.platform, self.network)) is None:
             raise PlanRefused(fault("$.network", key, "a network that exists (odysseyctl network ls)"))
+        network = builder.made(key)
         if self.user:  # under no-new-privileges a command has no capability that the container's own user lacks
             network = replace(network, container={**network.container, "user": self.user})
         stand_by(builder, network, self.node, self.longest)

@@ -8,15 +8,18 @@ from typing import Any
 
 import pytest
 
+from agents.spec import Committed, NodeSpec
+from agents.uses import Uses
 from odyssey.model.revisions import FAILED, PAUSED
-from odyssey.planning.goals import HostGoal, RevisionGoal, plan
-from odyssey.settling.members import Member
+from odyssey.planning.goals import CountGoal, HostGoal, RevisionGoal, RunGoal, plan
+from odyssey.planning.touched import own_revision
+from odyssey.settling.members import Member, below
 from rdmp.participant_table import Entry, Phase
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.deciding.test_away import NEW, serving, updating
 from tests.unit.deciding.test_way_back import db
 from tests.unit.planning.test_settling import goes_on, members, settled
-from tests.unit.planning.wishes import apply_platform
+from tests.unit.planning.wishes import apply_platform, scale_network
 from tests.unit.planning.worlds import Json, World, network, platform, running
 
 WRITES, READS = {"shared": "m"}, {"shared": "m", "readOnly": True}
@@ -132,3 +135,76 @@ def test_a_host_brings_no_revision_by_its_own_word_that_it_has_the_data(volume: 
     state, found = settled(world.state, heard, seq=9)
     assert ("other:1" in str(state.documents())) is (who != "stranger")
     assert ("a later image, other:1" in str(found.notes)) is (who == "stranger")
+
+
+def drained(world: World) -> dict[str, Member]:
+    """Stop all nodes, which are on one host, and hear what its agent has noted of that."""
+    (host,) = {node.host for node in world.state.nodes.values()}
+    notes: dict[str, Any] = {}
+    for name, held in below(members(world)[host].documents, "node/").items():
+        (uses := Uses()).returning[name] = "t"
+        notes |= uses.stopped(name, Committed(NodeSpec.parse(held["spec"]), "admitted", "s", 9), (), "t", 10)
+    world.reach(HostGoal(host, "draining", stops=True))
+    Cluster(world).go(8)
+    assert not world.state.nodes
+    return members(world) | {host: Member({key: note for key, note in notes.items() if note})}
+
+
+def test_after_a_restore_each_node_of_a_shared_volume_returns_with_its_image() -> None:
+    backup = (world := running(mounting(WRITES))).state
+    world.wish(apply_platform(mounting(WRITES, **NEW)))
+    Cluster(world).settle()
+    state, found = settled(backup, drained(world))
+    (after := goes_on(world, state)).go(6)
+    assert serving(after.world) == {1: 2, 2: 2} and "does not tell" not in str(found.notes)
+
+
+def pausing(volume: Json, count: int) -> Cluster:
+    """The first node has the new image."""
+    cluster = Cluster(world := running(mounting(volume, count)))
+    world.wish(apply_platform(mounting(volume, count, **NEW)))
+    cluster.go(4)
+    world.state = world.state.folded({"rollout/shop/db": world.state.rollout("shop/db").now(PAUSED).document()})
+    assert serving(world)[1] == 2
+    return cluster
+
+
+@pytest.mark.parametrize("adopt", [False, True])
+@pytest.mark.parametrize("volume", [{}, WRITES])
+def test_a_node_whose_host_is_not_heard_gets_no_older_image_than_at_the_backup(volume: Json, adopt: bool) -> None:
+    backup = (world := pausing(volume, 1).world).state
+    heard = drained(world)
+    del heard[backup.nodes["shop-db-1"].host]
+    state, found = settled(backup, heard, adopt=adopt)
+    assert own_revision(state, "shop/db", "shop-db-1") == 2
+    assert "does not tell which image" in str(found.notes)
+
+
+@pytest.mark.parametrize("counts", [(2,), (0, 2)])
+@pytest.mark.parametrize("goal", [False, True])
+def test_a_pause_brings_no_image_back_that_has_left_a_shared_volume(counts: tuple[int, ...], goal: bool) -> None:
+    world = (cluster := pausing(WRITES, 1)).world
+    for count in counts:
+        if goal:
+            world.reach(CountGoal("shop", "db", count=count, was=world.state.networks["shop/db"].count, reason="x"))
+        else:
+            world.wish(scale_network("shop", "db", count))
+        cluster.go(6)
+    assert serving(world) == {1: 2, 2: 2}
+
+
+@pytest.mark.parametrize(("volume", "count", "new"), [(WRITES, 1, True), (WRITES, 2, False), (READS, 1, False)])
+def test_nor_does_a_command_that_is_run_there(volume: Json, count: int, new: bool) -> None:
+    steps = plan(pausing(volume, count).world.state, RunGoal("shop", "db", "shop-db-run-1", 60)).steps
+    assert (NEW["image"] in str(steps[-1])) is new
+
+
+def test_an_earlier_revision_is_no_way_back_for_a_node_that_has_not_come_so_far() -> None:
+    world = pausing({}, 2).world
+    world.wish(apply_platform(mounting({}, **NEW, environment={"V": "slip"})))
+    assert "goes back" not in str(world.reach(RevisionGoal("shop", "db", 2)).notes)
+
+
+def test_a_plan_tells_that_it_ends_a_pause_of_the_same_image() -> None:
+    state, wish = pausing({}, 2).world.state, apply_platform(mounting({}, **NEW, environment={"V": "2"}))
+    assert "ends the pause of shop/db" in str(plan(state, wish.goal(state)).notes)
