@@ -23,13 +23,19 @@ def touched(snapshot: Snapshot, key: str, name: str, failed: Container[int] = ()
 
 def own_revision(snapshot: Snapshot, key: str, name: str, failed: Container[int] = ()) -> int:
     """The revision with which a node starts while an update does not give it the new one."""
+    if number := _last(snapshot, key, name, failed):
+        return number
+    return _of_newcomer(snapshot, key, name, failed) if _mixes_on_shared(snapshot, key) else snapshot.rollout(key).safe
+
+
+def _last(snapshot: Snapshot, key: str, name: str, failed: Container[int]) -> int | None:
     rollout = snapshot.rollout(key)
     for number in reversed(touched(snapshot, key, name, failed)) if rollout.wanted != rollout.safe else ():
         stored = snapshot.revision(key, number)
         recent = number >= rollout.safe or name in snapshot.networks[key].returning  # not scaled away long ago
         if number == rollout.wanted or (recent and stored is not None and stored.outcome != BAD):
             return number
-    return _of_newcomer(snapshot, key, name, failed) if _mixes_on_shared(snapshot, key) else rollout.safe
+    return None
 
 
 def _mixes_on_shared(snapshot: Snapshot, key: str) -> bool:
@@ -46,7 +52,7 @@ def _of_newcomer(snapshot: Snapshot, key: str, name: str, failed: Container[int]
     others = {*(node.name for node in snapshot.admitted(key)), *state.returning} or set(state.ran)
     if name in others:
         return safe
-    return max(safe, min((own_revision(snapshot, key, other, failed) for other in others), default=safe))
+    return max(safe, min((_last(snapshot, key, other, failed) or safe for other in others), default=safe))
 
 
 def ahead(snapshot: Snapshot, key: str, failed: Container[int] = ()) -> set[str]:
