@@ -24,6 +24,7 @@ REVIEW_SECONDS = 1.0
 """How often open connections are looked at. A timer for each would miss a wall clock that is set."""
 READING_MS, READING_MS_PER_MINUTE = 250, 30_000
 """To read what one subject sends. Bytes are no measure: numbers take 20 times as long as a text."""
+_LONGEST_READ = 2.0  # seconds; beyond them the process has stood still, which is not the sender's doing
 _SUBJECTS_KEPT = 4096
 
 Check = Callable[[Caller], Caller]
@@ -91,7 +92,7 @@ class Gate:
         """Return what all connections of a subject have in common for ``Session.establish``; daemons are not paced."""
         if caller.certificate is None or ROLES[caller.role].serves:
             return None
-        return lambda seconds: self._reading.charge(caller.subject, time.monotonic(), 1000 * seconds)
+        return lambda took: self._reading.charge(caller.subject, time.monotonic(), 1000 * min(took, _LONGEST_READ))
 
     def leave(self, certificate: Certificate) -> None:
         """A connection that was admitted has ended."""

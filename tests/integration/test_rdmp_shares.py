@@ -9,6 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from rdmp.gate import Gate
+from rdmp.limits import Limits
 from rdmp.rpc import RpcError
 from tests.integration.orchestra import Orchestra
 from tests.integration.test_orchestrator_roles import somebody
@@ -42,3 +44,8 @@ async def test_large_messages_wait_beyond_the_share_of_their_sender_unless_it_is
         await large
     finally:
         await orchestra.stop()
+
+
+def test_a_hub_that_stood_still_while_it_read_does_not_cut_the_sender() -> None:
+    share = Gate(1, Mock()).share(Mock(role="operator", subject="operator/alice"))
+    assert share is not None and 0 < share(60) < Limits().frame_timeout / 2
