@@ -12,8 +12,9 @@ from typing import Any
 
 from controller.answers.ends import End, policies_between
 from controller.compile.evaluate import Drop
+from controller.entries.addresses import family_of
 from controller.intent.fabric import Intent, L4Port, Phase, Policy
-from controller.intent.outside import LINK_LOCAL4, forges_link_local
+from controller.intent.outside import Outside, forged_link_local
 
 _NOT_ADMITTED = {
     Phase.STANDBY: "is standby: it runs, and nothing reaches it",
@@ -155,11 +156,16 @@ def _by_target(asked: Question) -> Reason | None:
 
 def _by_address(intent: Intent, asked: Question) -> Reason | None:
     assert intent.inventory is not None
-    end = asked.source if asked.source.is_border else asked.target
-    if end.is_border and end.address in LINK_LOCAL4 and forges_link_local(intent, intent.inventory.borders[end.group]):
-        text = f"{end.address} is link-local, and a wider route lets in nothing from there"
-        return Reason("link_local", text, f"add {end.address}/32 to the routes of border {end.group} in the inventory")
-    return None
+    end, inside = (asked.source, asked.target) if asked.source.is_border else (asked.target, asked.source)
+    if not end.is_border:
+        return None
+    borders, own = intent.inventory.borders, (one for one in intent.policies.values() if one.source == inside.group)
+    closed = (*Outside(borders).barred(own, family_of(end.address)), *forged_link_local(intent, borders[end.group]))
+    if not any(end.address in prefix for prefix in closed):
+        return None
+    text = f"{end.address} is {'link-local' if end.address.is_link_local else 'for many'}, and no wider route opens it"
+    remedy = f"add {ip_network(end.address)} to the routes of border {end.group} in the inventory"
+    return Reason("link_local", text, remedy)
 
 
 def _otherwise(drop: Drop) -> Reason:

@@ -10,13 +10,16 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
-from ipaddress import collapse_addresses, ip_network
+from ipaddress import collapse_addresses, ip_network, summarize_address_range
 from itertools import chain
 
 from controller.entries.addresses import FAMILIES, Address, Family, Prefix, family_of
-from controller.intent.fabric import Border, Intent
+from controller.intent.fabric import Border, Intent, Policy
 
 LINK_LOCAL4 = ip_network("169.254.0.0/16")
+LINK_LOCAL6 = ip_network("fe80::/10")
+#: Who reaches "anything" means none of these: the metadata of a cloud, say, or whoever listens on the router's links.
+LOCAL = (LINK_LOCAL4, LINK_LOCAL6, *map(ip_network, ("224.0.0.0/4", "255.255.255.255/32", "ff00::/8")))
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +77,20 @@ class Outside:
             inside = (place for place in self.behind(border, family) if holds(prefix, place) and place != prefix)
             yield from ((place, place) for place in inside)
 
+    def barred(self, policies: Iterable[Policy], family: Family) -> Iterator[Prefix]:
+        """Yield what the reaches of one network hold of `LOCAL`, and neither they nor the inventory name; disjoint."""
+        reaches = [one for one in policies if one.to_border]
+        parts = [part for one in reaches for part, _ in self.parts(one.target, family, one.addresses)]
+        for local in LOCAL:
+            if any(holds(part, local) for part in parts):
+                yield from _without(local, (*self._named_local, *parts))
+
+    @cached_property
+    def _named_local(self) -> tuple[Prefix, ...]:
+        """What borders name of `LOCAL`; it is no place of its own where a route of the same border holds it."""
+        named = (prefix for one in self.borders.values() for prefix in (one.prefix, one.prefix6, *one.routes))
+        return tuple(one for one in named if one is not None and any(holds(local, one) for local in LOCAL))
+
     def strangers(self, border: str, family: Family) -> Iterator[Prefix]:
         """Yield the places of others next within those of a border."""
         return (place.prefix for place in self.places[family] if place.around == border)
@@ -82,18 +99,18 @@ class Outside:
         """Yield exactly the addresses within places of a border that lie behind others, as disjoint prefixes."""
         own = self.behind(border, family)
         for stranger in self.strangers(border, family):
-            yield from _without(stranger, [prefix for prefix in own if holds(stranger, prefix)])
+            yield from _without(stranger, own)
 
 
-def forges_link_local(intent: Intent, border: Border) -> bool:
-    """Tell whether a wide route lets in link-local senders of IPv4, and nothing names one behind this border.
+def forged_link_local(intent: Intent, border: Border) -> tuple[Prefix, ...]:
+    """Return the link-local senders of IPv4 that a wide route lets in, and that nothing names behind this border.
 
     No router passes them on (RFC 3927, 2.7), but the link to one, or a resolver on it, may have such addresses.
     """
     asked = (one.addresses for one in intent.policies.values() if one.to_border and one.target == border.name)
     named = chain((border.prefix,), border.routes, chain.from_iterable(asked))
     wide = any(holds(route, LINK_LOCAL4) for route in border.routes)
-    return wide and not any(holds(LINK_LOCAL4, prefix) for prefix in named)
+    return tuple(_without(LINK_LOCAL4, named)) if wide else ()
 
 
 def outermost(prefixes: Iterable[Prefix]) -> tuple[Prefix, ...]:
@@ -133,7 +150,7 @@ def _order(prefix: Prefix) -> tuple[int, int]:
 
 
 def holds(outer: Prefix, inner: Prefix) -> bool:
-    """Tell whether a prefix of the same family lies in another, or is the same."""
+    """Tell whether a prefix lies in another, or is the same."""
     return outer.prefixlen <= inner.prefixlen and inner.network_address in outer
 
 
@@ -149,9 +166,12 @@ def _places(prefixes: Iterable[tuple[Prefix, str]]) -> Iterator[Place]:
             yield around[-1]
 
 
-def _without(prefix: Prefix, holes: Iterable[Prefix]) -> list[Prefix]:
-    left = [prefix]
-    for hole in holes:
-        parts = ((one.address_exclude(hole) if holds(one, hole) else (one,)) for one in left)  # type: ignore[arg-type]
-        left = [part for found in parts for part in found]
-    return left
+def _without(prefix: Prefix, holes: Iterable[Prefix]) -> Iterator[Prefix]:
+    """Yield what is left of a prefix without those of the holes that lie in it."""
+    start, address = int(prefix.network_address), type(prefix.network_address)
+    for hole in outermost(one for one in holes if holds(prefix, one)):
+        if start < int(hole.network_address):
+            yield from summarize_address_range(address(start), hole.network_address - 1)
+        start = int(hole.broadcast_address) + 1
+    if start <= int(prefix.broadcast_address):
+        yield from summarize_address_range(address(start), prefix.broadcast_address)

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -23,6 +24,7 @@ from controller.entries.flows import (
     match,
 )
 from controller.intent.fabric import Border, Intent, Inventory, Network, Policy
+from controller.intent.outside import Outside
 
 TABLE_OUTSIDE = 9
 TABLE_POLICY = 10
@@ -89,10 +91,7 @@ def policy_table(intent: Intent, inventory: Inventory) -> Iterator[FlowEntry]:
     for border in inventory.borders.values():
         denied = match(reg0=(BORDER_BIT | border.number, WHATEVER))
         yield FlowEntry(TABLE_POLICY, 10, denied, (), make_cookie(Kind.BORDER, crc_owner(border.name), generation))
-    for network in intent.networks.values():
-        denied = match(reg0=(network.number, WHATEVER))
-        cookie = make_cookie(Kind.NETWORK, network.number, intent.generations.get(f"network/{network.key}", 0))
-        yield FlowEntry(TABLE_POLICY, 10, denied, (), cookie)
+    yield from _denials(intent, Outside(inventory.borders))
     paired: set[frozenset[int]] = set()
     for key in sorted(intent.policies):
         policy = intent.policies[key]
@@ -112,6 +111,21 @@ def policy_table(intent: Intent, inventory: Inventory) -> Iterator[FlowEntry]:
                 yield FlowEntry(TABLE_POLICY, priority, what, _PASSES, cookie)
         for what in _errors_of_routers(policy, client, server) if first else ():
             yield FlowEntry(TABLE_POLICY, 140, what, _PASSES, cookie)
+
+
+def _denials(intent: Intent, outside: Outside) -> Iterator[FlowEntry]:
+    """Yield the drops of each network: of what no policy opens, and of the local addresses that its reaches hold."""
+    policies: defaultdict[str, list[Policy]] = defaultdict(list)
+    for policy in intent.policies.values():
+        policies[policy.source].append(policy)
+    for key, network in intent.networks.items():
+        sender = (network.number, WHATEVER)
+        cookie = make_cookie(Kind.NETWORK, network.number, intent.generations.get(f"network/{key}", 0))
+        yield FlowEntry(TABLE_POLICY, 10, match(reg0=sender), (), cookie)
+        for family in FAMILIES:
+            for prefix in outside.barred(policies[key], family) if network.prefix_of(family) is not None else ():
+                there = match(reg0=sender, eth_type=family.eth_type, **{family.target: term(prefix)})
+                yield FlowEntry(TABLE_POLICY, 350, there, (), cookie)
 
 
 def _ends(policy: Policy, intent: Intent, inventory: Inventory) -> tuple[_End, _End]:

@@ -44,7 +44,8 @@ class Barriers:
             for prefix, _ in fabric.outside.parts(end.name, family, within)
         }
         spans = Spans(tuple(prefix for _, prefix in used))
-        for prefix in (*fabric.subnets[family], *self._gateways(family)):
+        local = fabric.outside.barred(fabric.policies_of[network.key], family)
+        for prefix in (*fabric.subnets[family], *self._gateways(family), *local):
             if spans.overlap(prefix):
                 there = {family.target: term(prefix)}
                 yield FlowEntry(0, INSIDE, match(**base, **there), (), cookie)

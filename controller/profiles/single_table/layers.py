@@ -47,7 +47,7 @@ FROM_SERVICE = 4500
 """Anything else from a service address to a network."""
 
 INSIDE = 1800
-"""To what no border leads to, however long its routes are: subnets of networks, and gateways of borders."""
+"""To what no border leads to, however long its routes are: subnets, gateways of borders, unnamed local addresses."""
 
 DENIED = 1000
 STRAY = 500

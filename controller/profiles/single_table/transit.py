@@ -86,7 +86,8 @@ class Surroundings:
                     claims = match(in_port=port, eth_type=family.eth_type, **{family.source: term(prefix)})
                     yield FlowEntry(0, STRANGER, claims, (), cookie)
                 for family in fabric.families:
-                    for below, claims in impossible_senders(fabric.intent, fabric.outside, border, port, family):
+                    senders = impossible_senders(fabric.intent, fabric.outside, border, port, family, scarce=True)
+                    for below, claims in senders:
                         yield FlowEntry(0, STRANGER - below, claims, (), cookie)
                 yield FlowEntry(0, FENCE_BEYOND_HOSTS, match(in_port=port), (), cookie)
 

@@ -97,5 +97,10 @@ def test_a_path_tells_that_a_link_local_address_has_to_be_named(profile: str) ->
     documents = single_tables.shop(profile) | {"reach/shop/app/edge": {**ASKS, "ports": HTTP}}
     documents["inventory"]["fabric"]["borders"]["edge"]["routes"] = ["0.0.0.0/0"]
     compilation = samples.compiled(documents)
-    for leg in (ask(compilation, "shop-app-1", LOCAL, 80)["back"], ask(compilation, LOCAL, "shop-lb-1", 80)["there"]):
+    for leg in (ask(compilation, "shop-app-1", LOCAL, 80)["there"], ask(compilation, LOCAL, "shop-lb-1", 80)["there"]):
         assert leg["stop"]["remedy"] == f"add {LOCAL}/32 to the routes of border edge in the inventory"
+
+
+def test_open_vswitch_lets_in_only_the_link_local_senders_that_are_named() -> None:
+    sources = ("169.254.0.0", "169.254.6.255", "169.254.7.0", "169.254.7.255", "169.254.8.0", "169.254.255.255")
+    assert [one for one in sources if arrives(one, "169.254.7")] == ["169.254.7.0", "169.254.7.255"]
