@@ -181,7 +181,8 @@ def _waits(outlook: Outlook, network: Network, members: Sequence[Member], step: 
             held = f"{HELD} nodes in a row failed, and no further one is tried until somebody says so"
             return Wait(f"{held} (odysseyctl deciding resume): {tried.reason}", Cause.GIVEN_UP)
         if refused is None and tried.count and not may_start(outlook, key, revision):
-            return Wait(f"the next node is started after a pause, for {tried.count} failed: {tried.reason}")
+            pause = f"the next node is started after a pause, for {tried.count} failed"
+            return Wait(f"{pause}: {tried.reason}", Cause.FAILING)
         if refused is not None:
             return Wait(refused.reason, refused.cause)
     tried = outlook.tried(key, wanted)
@@ -197,7 +198,8 @@ def _after(why: Wait | None, tried: Tries) -> Wait | None:
     if why is None or not (tried.count or tried.reason):
         return why
     what = plural(tried.count, "node") if tried.count else "a command"
-    return Wait(f"{why.text}; {what} failed before: {in_short(tried.reason)}", why.cause, retry=True)
+    cause = Cause.FAILING if why == STARTING and tried.count else why.cause
+    return Wait(f"{why.text}; {what} failed before: {in_short(tried.reason)}", cause, retry=True)
 
 
 def _switches(outlook: Outlook) -> Iterator[Decision]:

@@ -23,6 +23,7 @@ class Cause(Enum):
     NO_MACHINE = auto()  # can be made for a pool
     OUT_OF_ORDER = auto()  # is what a host says of itself
     NO_RETURN = auto()  # a node with a volume serves on, for its successor would be refused
+    FAILING = auto()  # starts have failed, and further ones are tried
     GIVEN_UP = auto()  # after too many starts that failed
     SETBACKS = auto()  # of another step than a start
     VOLUME_GONE = auto()  # from a host that is there
@@ -62,6 +63,8 @@ _REMEDIES = {
     Cause.BOUND: "only the host with its volume can take it: mend what is said of that one",
     Cause.QUOTA: "wait until its old nodes have gone, or raise the quota in the inventory; odysseyctl quota ls",
     Cause.OUT_OF_ORDER: "mend that host (odysseyctl doctor there); then it goes on by itself",
+    Cause.FAILING: "mend what that names, and apply again if it is the image or the document; "
+    "odysseyd tries a few more times (odysseyctl rollout status {key})",
     Cause.GIVEN_UP: "odysseyctl rollout status {key} tells more; then odysseyctl deciding resume",
     Cause.VOLUME_GONE: "mount Docker's disk and restart Docker, or put the volume back (docs/backup.md, Volumes); "
     + _ANEW,

@@ -199,3 +199,11 @@ async def test_the_plan_of_an_undo_names_the_image_that_comes_back(world: World)
     await world.engine.pursue(ApplyGoal(platform({"app": network(1) | {"image": "app:2"}}), {}), "why", "test")
     plan = await world.call("undoRollout", "back", {"platform": "shop", "Network": {"name": "app"}}, dryRun=True)
     assert "image app:2 -> app:1" in str(plan)
+
+
+async def test_nobody_is_told_just_to_wait_for_nodes_that_fail(world: World) -> None:
+    await fail_first(world)
+    for _ in range(2):
+        await world.decide()
+    (alarm,) = alarms_of_platform(Sight(time.time(), world.view.documents, waits=world.decider.hindrances), "shop")
+    assert alarm.remedy.startswith("mend what that names") and "apply" in alarm.remedy
