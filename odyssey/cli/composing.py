@@ -65,17 +65,33 @@ class Wanted:
         return [*folders, *map(Path, env_files), *self.files_from]
 
 
+@dataclass(slots=True)
+class _Cluster:
+    """An import needs no odysseyd, and waits only once for one that is not there."""
+
+    app: App
+    away: bool = False
+
+    def ask(self, method: str, **params: str) -> Mapping[str, Any]:
+        """The answer; empty if there is none."""
+        try:
+            return {} if self.away else self.app.ask(method, params)
+        except Failure as failure:
+            self.away = failure.exit_code == Exit.UNREACHABLE
+            return {}
+
+
 def carry_over(app: App, wanted: Wanted) -> None:
     """Do it. Raises Failure; nothing is written then, unless a secret could not be set."""
     found: list[str] = []
-    look = looking(found)
+    look, cluster = looking(found), _Cluster(app)
     if wanted.registry is not None and (registry_of(f"{wanted.registry}/x") is None or "//" in f"{wanted.registry}/"):
         advice = "Say a host with a dot or a port, without https:// and a last slash: docker.io, mirror:5000"
         raise Failure(f"--registry {wanted.registry} is no registry to Docker", Exit.REFUSED, advice=advice)
     try:
         project = _project(wanted, look)
         to = wanted.to or f"{project.name}.json"
-        border = wanted.border or _only_border(app, project)
+        border = wanted.border or _only_border(cluster, project)
         images = _images(app, wanted.images) if wanted.images else []
         options = Options(
             border, wanted.reaches, exposed(images), "" if to == "-" else to, wanted.secrets, wanted.everybody,
@@ -94,7 +110,7 @@ def carry_over(app: App, wanted: Wanted) -> None:
         _write(app, Path(to), made.document, force=wanted.force)
     for name, value in values.items():
         require_done(give(app, made.document["platform"], name, value, CallOptions()))
-    _tell(app, _with_steps(made, found, wanted, to), to)
+    _tell(app, _with_namesake(cluster, _with_steps(made, found, wanted, to)), to)
 
 
 def _compose(wanted: Wanted, project: Project) -> str:
@@ -157,6 +173,19 @@ def _with_steps(made: Imported, found: Sequence[str], wanted: Wanted, to: str) -
     return replace(made, report=report)
 
 
+def _with_namesake(cluster: _Cluster, made: Imported) -> Imported:
+    """Tell first what an apply would replace, if odysseyd can be asked: many projects lie in a folder `docker`."""
+    name = made.document["platform"]
+    platforms = cluster.ask("platform.list", platform=name).get("platforms")
+    if not platforms:
+        return made
+    step = f"The cluster has a platform {name} already: an apply replaces it"
+    if lost := [network for network in platforms[0]["networks"] if network not in made.document["networks"]]:
+        step += f", and removes {', '.join(lost)}"
+    step += ". If this is another project, import it with --name NAME"
+    return replace(made, report=replace(made.report, steps=(step, *made.report.steps)))
+
+
 def _files_from(document: Mapping[str, Any], folder: Path, places: Iterable[Path]) -> Iterator[str]:
     """The options by which a document in `folder` gets its files from `places`."""
     files = (file for network in document["networks"].values() for file in network.get("files", {}).values())
@@ -214,14 +243,12 @@ def _value(said: Mapping[str, Any], name: str, project: Project) -> bytes:
     return checked(project.variables.get(said["environment"], "").encode(), f"variable {said['environment']}")
 
 
-def _only_border(app: App, project: Project) -> str | None:
+def _only_border(cluster: _Cluster, project: Project) -> str | None:
     """The border of the fabric, where something is for the outside, odysseyd is there, and there is one alone."""
     if not any(service.get("ports") for service in project.services.values()):
         return None
-    try:
-        borders = app.ask("inventory.show")["document"]["fabric"].get("borders", {})
-    except Failure:
-        return None
+    answer = cluster.ask("inventory.show")
+    borders = answer["document"]["fabric"].get("borders", {}) if answer else {}
     if len(borders) > 1:
         raise Failure(f"the fabric has more than one border: say --border {'|'.join(sorted(borders))}", Exit.USAGE)
     return next(iter(borders), None)

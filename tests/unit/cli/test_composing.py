@@ -344,3 +344,12 @@ def test_a_fault_comes_before_the_variables_of_the_shell_unless_it_shows_one(
     assert "prots" in ctl("platform", "import").stderr
     (folder / "compose.yaml").write_text("services: {app: {image: a, container_name: $TOKEN}}")
     assert "--env TOKEN" in ctl("platform", "import").stderr
+
+
+@pytest.mark.parametrize(("running", "lost"), [(["db", "wiki"], "db, wiki"), (["db", "web"], "db"), (["web"], "")])
+@pytest.mark.usefixtures("folder")
+def test_a_name_in_use_is_told_with_what_would_go(ctl: Ctl, daemon: FakeDaemon, running: list[str], lost: str) -> None:
+    daemon.answers["platform.list"] = {"platforms": [{"platform": "shop", "networks": running, "nodes": 1}]}
+    first = json.loads(ctl("platform", "import", "--border", "edge", "-o", "json").stdout)["steps"][0]
+    assert first.startswith("The cluster has a platform shop already") and "--name" in first
+    assert f"removes {lost}." in first if lost else "removes" not in first
