@@ -17,7 +17,7 @@ from odyssey.compose.files import Look
 from odyssey.compose.finish import aliased, checked, memory, outbound, pulled, renamed, sshd
 from odyssey.compose.health import awaited
 from odyssey.compose.images import full
-from odyssey.compose.jobs import give_jobs
+from odyssey.compose.jobs import give_jobs, repeated
 from odyssey.compose.keys import convert
 from odyssey.compose.mounts import halves, of_image
 from odyssey.compose.project import Project
@@ -174,6 +174,7 @@ def _report(
     if plain:
         text = f"Passwords stand in the document ({', '.join(plain)}): odysseyctl secret set keeps them, and "
         steps.append(text + '{"secret": NAME} stands for them')
+    steps += repeated(drafts, talks.ports)
     steps += _warnings(drafts)
     if not options.reaches:
         text = "No node may open connections to the outside, and a compose file does not tell who has to: "

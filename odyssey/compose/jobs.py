@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from odyssey.compose.draft import Draft, Json, tidy
 from odyssey.compose.mounts import is_holder
+from odyssey.compose.ports import Ports
 
 _DONE = "service_completed_successfully"
 _TIMEOUT = 3600
@@ -46,6 +47,26 @@ def give_jobs(drafts: Mapping[str, Draft]) -> dict[str, Draft]:
     for draft in idle.values():
         draft.impossible("image", "runs no program and ends at once, so it is no network; volumes need no holder here")
     return jobs | idle
+
+
+def repeated(drafts: Mapping[str, Draft], ports: Mapping[str, Ports]) -> Iterator[str]:
+    """Warn of jobs for which nobody waits. No key tells them from workers, so they stay networks."""
+    if names := ", ".join(draft.network for draft in drafts.values() if _may_end(draft, ports[draft.name])):
+        text = f"What Compose lets end ({names}) is started again and again here. If that is a job, such as one that "
+        yield text + "loads data, say scale: 0 for it, import again, and run it by odysseyctl run NETWORK -- COMMAND"
+
+
+def _may_end(draft: Draft, ports: Ports) -> bool:
+    """Whether it is started, is no server as far as is known, and Compose would leave it alone after exit code 0."""
+    service, document = draft.service, draft.document
+    policy = (service.get("deploy") or {}).get("restart_policy")
+    restart = policy.get("condition", "any") if policy else service.get("restart")
+    # A client in the image of its server, as psql is, has only the ports of that image.
+    client = ports.inherited and service.get("depends_on") and document.keys() & {"command", "entrypoint"}
+    checked = "healthcheck" in service and document.get("health") != {"type": "process"}
+    serves = checked or service.get("ports") or (ports.ports and not client)
+    started = document.get("scale", {}).get("count") != 0
+    return started and not serves and restart not in ("always", "unless-stopped", "any")
 
 
 def _leave_out(job: Draft, users: Sequence[Draft]) -> None:

@@ -376,10 +376,11 @@ def _files(draft: Draft, found: Mapping[str, tuple[str, File]], mount: Json) -> 
         draft.texts[f"the file {source}"] = file.content.decode(errors="replace")
     if not files:
         del draft.document["files"]
-    elif mount.get("read_only"):
+    brought = [target for target in found if target in files]
+    if brought and mount.get("read_only"):
         draft.taken("volumes")
-    else:
-        which = next(iter(found)) if len(found) == 1 else f"{len(found)} files below {mount['target']}"
+    elif brought:
+        which = brought[0] if len(brought) == 1 else f"{len(brought)} files below {mount['target']}"
         draft.changed("volumes", f"{mount['source']}: {which}, read-only in the node")
 
 

@@ -343,6 +343,8 @@ def _restarted(sight: Sight, nodes: Iterable[Json]) -> Iterator[Alarm]:
             text = f"{name}{what}: {shortened(last['reason'])}"
             often = "; odysseyctl events --topic 'node.>' tells how often" if what else ""
             remedy = f"odysseyctl logs {name}{often}"
+            if last.get("deaths", 0) > 1 and last["reason"] == "exit code 0":
+                remedy += '; what shall run once is one of "tasks", or for odysseyctl run in a network of 0 nodes'
             if last["reason"].startswith(UNWRITTEN):
                 remedy = f"on {node['host']}: free or mend the disk of the agent's state_dir; the agent goes on trying"
             yield Alarm(severity, f"node/{name}", text, remedy, _seconds(last["when"]))

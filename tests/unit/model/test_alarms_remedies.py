@@ -8,7 +8,8 @@ import pytest
 from odyssey.model.alarm import Severity
 from odyssey.model.alarms import alarms_of, alarms_of_platform
 from odyssey.model.waits import Cause, Wait
-from tests.unit.model.test_alarms import documents, observed, one, only, sight
+from rdmp.moment import rfc3339
+from tests.unit.model.test_alarms import NOW, documents, observed, one, only, sight
 
 
 @pytest.mark.parametrize(
@@ -121,3 +122,10 @@ def test_a_lost_host_names_those_that_come_back_and_those_that_were_given_up(awa
     state["network/shop/db"] |= {"count": len(awaited), "returning": {f"shop-db-{n}": "" for n in awaited}}
     found = one(sight(documents=state, connected=only("h1", "h2")))
     assert found.text.startswith(f"h3 is lost: {text}") and (found.severity is Severity.CRITICAL) == bool(awaited)
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_a_program_that_keeps_ending_well_may_be_a_job(code: int) -> None:
+    mishap = {"when": rfc3339(NOW - 5), "reason": f"exit code {code}", "ended": True, "deaths": 2}
+    found = one(sight(agents={**sight().agents, "h1": observed("h1", shop_app_1={"lastMishap": mishap})}))
+    assert ("shall run once" in found.remedy) == (code == 0)
