@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 from unittest import mock
 
+import pymongo
 import pytest
 from bson import ObjectId
 
@@ -77,3 +78,21 @@ async def test_a_replica_set_that_counts_its_elections_anew_is_found(mongodb: Se
         stack.push_async_callback(database.close)
         assert not await serves()
         await until(serves, "the primary is accepted")
+
+
+async def test_a_member_that_runs_on_its_own_gets_no_second_leader(mongodb: Servers) -> None:
+    url, first, second = mongodb.fresh(), Entry(1, "a", "", "{}"), Entry(2, "b", "a", "{}")
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback((member := MongoDB(url, lambda: None, PATIENCE)).close)
+        with mock.patch("odyssey.state.shared.mongodb.pymongo") as driver:
+            # What the driver makes of a server without replication; to start one takes seconds.
+            direct = pymongo.AsyncMongoClient[dict[str, object]](url.replace("replicaSet=rs0", "directConnection=true"))
+            driver.AsyncMongoClient[...].return_value = direct
+            stack.push_async_callback((alone := MongoDB(url, lambda: None, PATIENCE)).close)
+        await alone.create()
+        assert await alone.append(first)
+        assert await alone.head() == first.position, "a store that never was replicated goes on"
+        assert await member.append(second)
+        with pytest.raises(AwayError, match="without replication"):
+            await alone.append(Entry(3, "c", "b", "{}"))
+        assert await alone.head() == second.position, "the set is looked for anew"

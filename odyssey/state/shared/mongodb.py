@@ -42,6 +42,10 @@ _KNOCK_SECONDS = 1.5  # for a server to answer; `doctor` waits 3 s for all risks
 _LARGEST = 16_000_000  # a document may have 16 MiB
 
 
+class _AloneError(PyMongoError):
+    """The server has the store of a replica set, and is not reached as its member."""
+
+
 class MongoDB(Database):
     """Every write waits for the journals of a majority, and every read sees only such writes."""
 
@@ -89,7 +93,8 @@ class MongoDB(Database):
             code = getattr(error, "code", None)
             refused = code == _AUTHENTICATION_FAILED
             outdated = (refused and self._password() != self._used) or _tls_files(self._url) != self._files
-            if client is self._client and (_STALE in str(error) or outdated or code == _UNAUTHORIZED):
+            misled = _STALE in str(error) or isinstance(error, _AloneError)
+            if client is self._client and (misled or outdated or code == _UNAUTHORIZED):
                 await self._renew()
             raise AwayError(f"MongoDB: {_ended(self._files)}{_TIMEOUTS.sub('', text)}") from error
 
@@ -98,6 +103,7 @@ class MongoDB(Database):
 
         A replica set that was built anew counts its elections from 1. A deposed primary gets no majority for a write.
         A connection whose user was dropped stays open and signed out, also when that user is made again.
+        A client that has found a server on its own never looks for others.
         """
         old = self._client
         try:
@@ -115,13 +121,20 @@ class MongoDB(Database):
                 await self._entries.update_one(_HEAD, {"$setOnInsert": first, "$inc": {"probes": 1}}, upsert=True)
 
     async def _head(self, *fields: str) -> dict[str, Any]:
+        client = self._client
         if (found := await self._entries.find_one(_HEAD, {"_id": False, **dict.fromkeys(fields, True)})) is None:
             raise AwayError(f"MongoDB: the collection odyssey_entry has no head; {EMPTIED}")
+        # A member that is started on its own, as for maintenance, is a majority to itself, and its leader seems silent.
+        if (name := found.pop("set", None)) and client.topology_description.topology_type_name == "Single":
+            raise _AloneError(
+                f"the server runs without replication, and has a copy of the replica set {name};"
+                f" name all members and replicaSet={name} in [store] url, or start it as a member"
+            )
         return found
 
     async def head(self) -> Position:
         async with self._request():
-            return Position(**await self._head("n", "id"))
+            return Position(**await self._head("n", "id", "set"))
 
     async def append(self, entry: Entry) -> bool:
         new = _document(entry)
@@ -131,6 +144,7 @@ class MongoDB(Database):
             old = await self._head()
         if old["id"] != entry.prev:
             return False
+        new["set"] = self._client.topology_description.replica_set_name
         await self._file_audit(_entry(old))
         async with self._request():
             # In this order, with one wait for the majority.
