@@ -16,6 +16,7 @@ from os_ken.ofproto import nicira_ext, ofproto_common, ofproto_v1_3
 from controller.entries.flows import (
     ETH_VLAN,
     FIELDS,
+    VLAN_PRESENT,
     Action,
     ClearInPort,
     Goto,
@@ -183,6 +184,8 @@ def _decode_set_field(found: bytes) -> SetField:
     name, value, mask = decode_term(field[:end])
     if mask != full_mask(name):
         raise Foreign(f"a part of {name} set")
+    if name == "vlan_vid":
+        value |= VLAN_PRESENT  # some devices tell it without; only a tag that is there can be set
     return SetField(name, value)
 
 

@@ -197,7 +197,7 @@ class OpenFlowChannel(Channel):
                 self._port_listener(change)
         elif isinstance(message, _P.OFPPacketIn):
             if (listener := self._on_packet.get(int.from_bytes(message.data[12:14]))) is not None:
-                listener(message.match["in_port"], bytes(message.data))
+                listener(message.match["in_port"], replies.frame(message))
         elif (request := self._requests.get(message.xid)) is not None and not request.future.done():
             request.parts.append(message)
             if isinstance(getattr(message, "body", None), Malformed):

@@ -47,14 +47,14 @@ def counters(parts: Iterable[Any]) -> tuple[PortCounters, ...]:
     return tuple(
         PortCounters(
             number=one.port_no,
-            rx_packets=_known(one.rx_packets),
-            tx_packets=_known(one.tx_packets),
-            rx_bytes=_known(one.rx_bytes),
-            tx_bytes=_known(one.tx_bytes),
-            rx_dropped=_known(one.rx_dropped),
-            tx_dropped=_known(one.tx_dropped),
-            rx_errors=_known(one.rx_errors),
-            tx_errors=_known(one.tx_errors),
+            rx_packets=known(one.rx_packets),
+            tx_packets=known(one.tx_packets),
+            rx_bytes=known(one.rx_bytes),
+            tx_bytes=known(one.tx_bytes),
+            rx_dropped=known(one.rx_dropped),
+            tx_dropped=known(one.tx_dropped),
+            rx_errors=known(one.rx_errors),
+            tx_errors=known(one.tx_errors),
             seconds=one.duration_sec + one.duration_nsec / 1e9,
         )
         for part in parts
@@ -79,6 +79,6 @@ def _state(port: Any) -> PortState:
     return PortState(port.port_no, name.rstrip("\0"), up, port.curr_speed, mac, closed, tried, shut, drops)
 
 
-def _known(value: int) -> int:
-    """A counter that a switch does not have is set to all ones (OpenFlow 1.3.5, 7.3.5.6)."""
+def known(value: int) -> int:
+    """A counter that a switch does not have is set to all ones (OpenFlow 1.3.5, 5.8)."""
     return 0 if value == 0xFFFFFFFFFFFFFFFF else value

@@ -34,6 +34,7 @@ from controller.entries.flows import (
 )
 from controller.openflow.actions import decode_actions, decode_instructions, decode_loads
 from controller.openflow.oxm import Foreign, Malformed, decode_fields
+from controller.openflow.ports import known
 from controller.openflow.wire import DROP_BAND, METER_FLAGS
 from controller.switches.channel import CountedEntry, FlowReading, GroupReading, LearnedEntry, MeterReading
 
@@ -73,6 +74,12 @@ def install() -> None:
         return _P.msg_parser(datapath, version, msg_type, msg_len, xid, buf)
 
 
+def frame(packet_in: Any) -> bytes:
+    """Return the frame of a packet-in, with the padding that a switch has cut off: its size tests a cable's MTU."""
+    data = bytes(packet_in.data)
+    return data.ljust(packet_in.total_len, b"\0") if data.endswith(bytes(_ALIGNMENT)) else data
+
+
 def _pieces(body: bytes, least: int, what: str) -> Iterator[tuple[int, int]]:
     """Return where each piece of a body begins and ends; a piece starts with its length.  Raises Malformed."""
     start = 0
@@ -100,7 +107,7 @@ def flows(body: bytes) -> FlowReading:
             foreign += 1
         else:
             entry = FlowEntry(table, priority, *rest, cookie)
-            found.append(CountedEntry(entry, packets, octets, seconds + nanoseconds / 1e9))
+            found.append(CountedEntry(entry, known(packets), known(octets), seconds + nanoseconds / 1e9))
     return FlowReading(tuple(found), foreign, learned, _connections(body) if learned else ())
 
 

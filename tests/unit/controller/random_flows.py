@@ -14,6 +14,7 @@ from hypothesis.strategies import SearchStrategy
 from controller.entries.flows import (
     FIELDS,
     OUR_TAG,
+    VLAN_PRESENT,
     Action,
     Bucket,
     ClearInPort,
@@ -49,6 +50,12 @@ MAYBE = st.booleans()
 @cache
 def values(name: str) -> SearchStrategy[int]:
     return st.integers(0, (1 << FIELDS[name]) - 1)
+
+
+@cache
+def set_fields(name: str) -> SearchStrategy[SetField]:
+    """A VLAN is set with its present bit, as OpenFlow demands."""
+    return values(name).map(lambda value: SetField(name, value | VLAN_PRESENT if name == "vlan_vid" else value))
 
 
 @cache
@@ -100,7 +107,7 @@ def actions(
     Without ``limits`` nothing is learned.
     """
     one: SearchStrategy[Action] = st.one_of(
-        st.sampled_from(sorted(fields)).flatmap(lambda name: st.builds(SetField, st.just(name), values(name))),
+        st.sampled_from(sorted(fields)).flatmap(set_fields),
         moves(nicira),
         *([] if limits is None else [learns(nicira, limits)]),
         st.builds(Output, st.integers(1, MAX_PORT - 1)),

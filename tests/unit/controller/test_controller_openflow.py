@@ -7,6 +7,7 @@ import contextlib
 import itertools
 import struct
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -23,6 +24,7 @@ from controller.entries.flows import (
     Kind,
     MeterEntry,
     Output,
+    SetField,
     TableSet,
     is_learned,
     make_cookie,
@@ -266,3 +268,22 @@ def test_altered_octets_are_read_or_refused_and_nothing_else(entry: FlowEntry, d
 def test_any_octets_are_read_or_refused_as_groups(octets: bytes) -> None:
     with contextlib.suppress(Malformed):
         replies.groups(octets)
+
+
+def test_a_vlan_that_is_set_may_be_told_without_its_present_bit() -> None:
+    """Else no change ever shows on such a device (open-kilda 3005)."""
+    entry = next(iter(tables().entries.values()))
+    sent, told = (replace(entry, actions=(SetField("vlan_vid", vid),)) for vid in (0x1064, 0x64))
+    assert replies.flows(statistics(told)).entries[0].entry == sent
+
+
+def test_counters_that_a_switch_lacks_count_nothing() -> None:
+    told = statistics(next(iter(tables().entries.values())))
+    [counted] = replies.flows(told[:32] + b"\xff" * 16 + told[48:]).entries
+    assert (counted.packets, counted.octets) == (0, 0)
+
+
+def test_of_a_packet_in_that_was_cut_only_padding_is_put_back() -> None:
+    padded, other = b"said".ljust(1514, b"\0"), b"x" * 1514
+    assert replies.frame(SimpleNamespace(data=padded[:128], total_len=1514)) == padded
+    assert replies.frame(SimpleNamespace(data=other[:128], total_len=1514)) == other[:128]
