@@ -41,6 +41,8 @@ class Closer:
 
     async def tend(self, switch: str, channel: Channel, inventory: Inventory, now: float) -> None:
         """Bring the ports of a connected switch into order.  Raises ChannelError."""
+        if any(port.switch == switch for port in self._cables.dead()):
+            await self._ports.look(switch, channel)  # one that went down untold looks the same, and gets no way around
         closed = {port for port in self._ports.closed() if port.switch == switch}
         declared = inventory.switches.get(switch)
         if declared is not None and declared.maintenance:

@@ -40,15 +40,28 @@ class PortWatch:
         """Read the ports of a switch that connected and take note of every change from now on.  Raises ChannelError."""
         early: list[PortChange] = []
         channel.on_port(early.append)
-        found = {state.number: state for state in await channel.read_ports()}
-        for port in self.closed():  # a switch that was started again has forgotten why it is shut
-            if port.switch == switch and (state := found.get(port.number)) is not None and not state.up:
-                found[port.number] = replace(state, closed=True)
-        self._states[switch] = found
+        self._states[switch] = await self._read(switch, channel)
         for change in early:
             self._take(switch, change)
         channel.on_port(lambda change: self._changed(switch, change))
         self.tell(switch)
+
+    async def look(self, switch: str, channel: Channel) -> None:
+        """Read the ports of a followed switch again: it may have failed to tell of a change.  Raises ChannelError."""
+        before = dict(self._states.get(switch, {}))
+        found = await self._read(switch, channel)
+        now = self._states.get(switch, {})
+        for number, state in (before | found).items():
+            if now.get(number) is before.get(number):  # what was told meanwhile may be newer than the answer
+                self._take(switch, PortChange(state, gone=number not in found))
+        self.tell(switch)
+
+    async def _read(self, switch: str, channel: Channel) -> dict[int, PortState]:
+        found = {state.number: state for state in await channel.read_ports()}
+        for port in self.closed():  # a switch that was started again has forgotten why it is shut
+            if port.switch == switch and (state := found.get(port.number)) is not None and not state.up:
+                found[port.number] = replace(state, closed=True)
+        return found
 
     def _take(self, switch: str, change: PortChange) -> None:
         states = self._states.setdefault(switch, {})

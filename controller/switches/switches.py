@@ -280,7 +280,7 @@ class Switches:
                 return
             try:
                 if not first:
-                    self.ports.tell(connection.name)  # the inventory may name others since
+                    await self.ports.look(connection.name, connection.channel)  # also for a new inventory
                 async with connection.lock:  # an update that knew no ports of it would take its fences away
                     if first:
                         await self.ports.follow(connection.name, connection.channel)

@@ -144,3 +144,10 @@ async def test_a_port_is_opened_when_the_other_one_of_its_host_gets_the_cable_of
     bench.cables.live.hear_intruder(SwitchPort("sw2", 1), "h2")
     shut = [await bench.round(DEAD | ports("sw2:1")) for _ in range(20)]
     assert not any(shut[LIMIT:])
+
+
+async def test_a_port_that_went_down_untold_is_found_by_its_silence(bench: Bench) -> None:
+    bench.switch.on_port(lambda change: None)
+    bench.switch.port(1, False)
+    assert not any([await bench.round(DEAD) for _ in range(LIMIT)])
+    assert bench.watch.down() == DEAD

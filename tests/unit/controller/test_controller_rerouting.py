@@ -245,3 +245,20 @@ async def test_what_a_commit_changed_is_no_reason_to_keep_a_way() -> None:
     other.port(5, False)
     assert fabric.rerouting.target() is fabric.compilation
     await fabric.settle(1)
+
+
+async def test_changes_of_ports_that_a_switch_did_not_tell_are_found_at_the_next_look(tmp_path: Path) -> None:
+    """Else ways lead to a dead port, and a free one has no fence, until it connects again (ofsoftswitch13 228)."""
+    compilation, switch = samples.compiled(single_tables.shop()), FakeSwitch(1)
+    switches = Switches(lambda: compilation, lambda topic, data: None, Tenure(tmp_path / "t"), verify_seconds=0.01)
+    for number in (1, 2, 3, 101, 201):
+        switch.port(number, number != 3)
+    serving = asyncio.create_task(switches.connected("sw1", switch))
+    await until(lambda: switches.readings["all"], "the first look")
+    switch.on_port(lambda change: None)
+    for number in (1, 2, 3, 7):
+        switch.port(number, number != 1, gone=number == 2)
+    await until(lambda: 7 in switches.ports.open["sw1"], "the next look")
+    assert {port.number for port in switches.ports.down()} == {1, 2}
+    switch.close("done")
+    await serving

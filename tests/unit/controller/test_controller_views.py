@@ -121,6 +121,9 @@ async def test_a_change_that_comes_while_the_ports_are_read_is_kept() -> None:
         slow.port(number, True)
     await watch.follow("sw1", slow)
     assert watch.down() == {SwitchPort("sw1", 2)}
+    slow.port(2, True)
+    await watch.look("sw1", slow)
+    assert watch.down() == {SwitchPort("sw1", 2)}
 
 
 async def test_ports_are_known_while_their_switch_is_away(world: World) -> None:
