@@ -89,6 +89,11 @@ class OwnContainers:
     async def _in_use(self, name: str) -> NodeError:
         """Explain who has a container name that a new node needs."""
         found = await self._ours(name)
+        if found is None and await self._engine.inspect(name) is None:
+            return NodeError(
+                f"Docker keeps the name {name} for a container that it does not have;"
+                " if that lasts: systemctl restart docker"
+            )
         if found is None:
             return NodeError(f"the container name {name} is in use by a container that is not of Odyssey; remove it")
         if found.id not in {one["Id"] for one in await self._engine.containers(self._owner.filters())}:
