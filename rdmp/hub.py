@@ -13,6 +13,7 @@ from typing import Any
 
 from rdmp.contexts import ServerContext
 from rdmp.decisionlog import DecisionLog
+from rdmp.event_requests import EventRequests
 from rdmp.events import ORCHESTRATOR, Event, EventBus, EventLog
 from rdmp.fence import Fence
 from rdmp.gate import REVIEW_SECONDS, Gate, hello_refusal
@@ -30,7 +31,6 @@ from rdmp.messages import (
     Inquire,
     Message,
     Publish,
-    Reply,
     Subscribe,
     Unsubscribe,
     Vote,
@@ -51,8 +51,6 @@ __all__ = ["Hub", "PeerAbsent", "PeerInfo", "RpcError", "RpcHandler", "RpcTimeou
 
 Json = Mapping[str, Any]
 _log = logging.getLogger(__name__)
-HUB_TOPICS = ("tx", "peer", "hub")
-"""First levels of topics that only the hub itself publishes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +77,6 @@ class _Peer:
     boot: str = ""
     since: float = 0.0
     participant: bool = False
-    requests: int = 0  # publish and subscribe that are being answered
 
 
 class Hub(SessionOwner):
@@ -115,6 +112,7 @@ class Hub(SessionOwner):
         self._refusals = Refusals()
         self._tasks: set[asyncio.Task[None]] = set()
         self._bus = EventBus(events, self.limits, clock)
+        self._requests = EventRequests(self._bus, handler, self.limits, self.session_refused, self._spawn)
         self.fence = Fence(self._bus.announce, clock)
         self._transactions = Transactions(
             log, epoch, self.limits, self._send_to, self._bus.announce, self._bus.news.tell
@@ -363,7 +361,8 @@ class Hub(SessionOwner):
             case Error():
                 session.offence("peer_error", f"{session.label}: {message.message} ({message.code})")
             case Publish() | Subscribe():
-                self._request(session, peer, message)
+                assert peer.identity is not None
+                self._requests.answer(session, peer.identity, message)
             case Unsubscribe():
                 self._bus.unsubscribe(session, message.sub)
             case Ack():
@@ -445,54 +444,6 @@ class Hub(SessionOwner):
     def _forbid(self, session: Session, text: str, ref: str | None = None) -> None:
         session.send(Error("forbidden", clip(text), None, ref))
         session.offence("forbidden", text)
-
-    # Events of peers
-
-    def _request(self, session: Session, peer: _Peer, message: Publish | Subscribe) -> None:
-        """Answer a publish or subscribe in a task of its own, a bounded number of them at once."""
-        error = None
-        if peer.requests >= self.limits.requests_per_peer:
-            text = f"{peer.requests} requests of this connection wait ([rdmp] requests_per_peer)"
-            error = RpcError("too_many_calls", text)
-        elif isinstance(message, Publish) and session.size > self.limits.max_event_bytes:
-            text = f"an event of {session.size} bytes; the limit is {self.limits.max_event_bytes}"
-            error = RpcError("message_too_large", f"{text} ([rdmp] max_event_bytes)")
-        if error is not None:
-            self.session_refused(session, error.code, error.message)
-            session.send(Reply(message.id, error=error.to_json()))
-            return
-        work = self._publish(peer, message) if isinstance(message, Publish) else self._subscribe(session, peer, message)
-        peer.requests += 1
-        self._spawn(self._reply(session, peer, message.id, work))
-
-    async def _reply(self, session: Session, peer: _Peer, number: str, work: Coroutine[Any, Any, Json]) -> None:
-        try:
-            reply = Reply(number, result=await work)
-        except RpcError as error:
-            reply = Reply(number, error=error.to_json())
-            if error.code in ("forbidden", "duplicate_id", "too_many_subscriptions") and not session.closing:
-                session.offence(error.code, error.message)
-            elif error.code in ("overloaded", "invalid") and not peer.participant:
-                session.slow_down()
-        except Exception as error:
-            _log.exception("a request of %s failed", session.label)
-            reply = Reply(number, error={"code": "internal", "message": f"{type(error).__name__}: {error}"})
-        finally:
-            peer.requests -= 1
-        session.send(reply)
-
-    async def _publish(self, peer: _Peer, message: Publish) -> Json:
-        assert peer.identity is not None
-        first, publisher = message.topic.split(".", 1)[0], f"{peer.identity.role}/{peer.identity.name}"
-        if first in HUB_TOPICS or not self._handler.may_publish(peer.identity, message.topic, message.data):
-            raise RpcError("forbidden", f"{peer.identity} may not publish {message.topic}")
-        return {"index": await self._bus.publish(message.topic, message.data, publisher)}
-
-    async def _subscribe(self, session: Session, peer: _Peer, message: Subscribe) -> Json:
-        assert peer.identity is not None
-        if not self._handler.may_subscribe(peer.identity, message.topics):
-            raise RpcError("forbidden", f"{peer.identity} may not subscribe to {', '.join(message.topics)}")
-        return {"index": await self._bus.subscribe(session, message.id, message.topics, message.from_index)}
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         self._tasks.add(task := asyncio.create_task(work))

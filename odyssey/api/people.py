@@ -19,7 +19,7 @@ from odyssey.security.login.realm import Realms
 from odyssey.security.sessions import Sessions
 from odyssey.services.strict import services as service_calls
 from odyssey.state.view import StateView
-from rdmp.hub import HUB_TOPICS
+from rdmp.event_requests import HUB_TOPICS
 from rdmp.roles import ROLES
 from rdmp.rpc import RpcError
 from rdmp.texts import named, similar
