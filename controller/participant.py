@@ -119,9 +119,10 @@ class ControllerParticipant(Participant):
 
     async def _require_switches(self, tx: Transaction, now: Compilation, outcome: Compilation) -> None:
         """Refuse what needs a switch that is away, or what those that are here do not have."""
-        if self._needs_all(tx) and (missing := await self.switches.wait_for(outcome, self._wait_seconds)):
+        if self._needs_all(tx) and (missing := await self.switches.roster.wait_for(outcome, self._wait_seconds)):
             why = "; ".join(missing.values())
-            raise Refused(why if "was refused" in why else f"{why}; connect it, or set allow_absent_switches")
+            refused = any(self.switches.roster.refusal(name, outcome) for name in missing)
+            raise Refused(why if refused else f"{why}; connect it, or set allow_absent_switches")
         new, _ = self.switches.device_faults(now, outcome)
         if new:
             raise IntentRefused(new)

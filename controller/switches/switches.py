@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
 """Keeps every switch as the intent says: applies differences, reads back, finds and repairs drift.
 
-One ``SwitchConnection`` (``connection.py``) for each connected switch.  It knows what the switch holds (from reading
-it), so what it sends is a difference, and a switch that is right is sent nothing.  After any failure it forgets and
-reads again.
+One ``SwitchConnection`` (``connection.py``) for each switch of the ``Roster``.  It knows what the switch holds (from
+reading it), so what it sends is a difference, and a switch that is right is sent nothing.  After any failure it forgets
+and reads again.
 """
 
 from __future__ import annotations
@@ -19,12 +19,13 @@ from controller.compile.compiler import Compilation, device_faults
 from controller.compile.room import is_tight, lacking
 from controller.entries.flows import TableSet
 from controller.intent.fabric import Intent, Refusal
-from controller.switches.admission import Admission, Mistaken, bare, mistaken
+from controller.switches.admission import Admission, bare
 from controller.switches.channel import Channel, ChannelError, ControllerRole, FlowReading
 from controller.switches.connection import NAMED_DIFFERENCES, SwitchConnection
 from controller.switches.counters import Tally
 from controller.switches.portwatch import PortWatch
 from controller.switches.rerouting import Rerouting
+from controller.switches.roster import Roster, far
 from controller.switches.tenure import Tenure
 from controller.switches.update import Staging, Update
 from rdmp.news import News
@@ -37,8 +38,6 @@ Companion = Callable[[str, Channel], Coroutine[Any, Any, None]]
 
 #: How long a switch that could not be brought to its intent is left alone before the next try.
 RETRY_SECONDS = 2.0
-#: How long a switch may stay that is another one by the inventory.
-STRANGER_SECONDS = 5.0
 #: How often an update is begun because another controller took a switch, without being its leader, or one was lost.
 TRIES = 2
 
@@ -60,13 +59,13 @@ class Switches:
         self._rerouting = Rerouting(target, self.ports, self.bring_all)
         self._target, self.guarded = self._rerouting.target, self._rerouting.guarded
         self.admission = Admission(publish)
+        self.roster = Roster(self._target, self.admission)
+        self.connection = self.roster.connection
         self.companions: list[Companion] = []
         self.on_applied: Callable[[Intent], None] = lambda intent: None  # after the last round of an update
         self.news = News()
         """Told after each update, and by companions that have something for one another."""
-        self._connections: dict[str, SwitchConnection] = {}
         self._foreign: dict[str, int] = {}  # what was last told of foreign entries, by switch
-        self._arrived = asyncio.Event()  # a switch connected
         self._updating = asyncio.Lock()  # one update over all switches at a time
         self._staging = Staging()
 
@@ -75,16 +74,9 @@ class Switches:
         """What the switches have to hold now."""
         return self._target()
 
-    def connection(self, name: str) -> SwitchConnection | None:
-        """Return the connection to a switch, if it is fit and has the datapath id that the inventory gives it."""
-        connection = self._connections.get(name)
-        if connection is None or connection.unfit or self._mistaken(connection, self._target()):
-            return None
-        return connection
-
     def in_use(self, name: str, channel: Channel) -> bool:
         """Tell whether a channel leads to a switch of the inventory, or of one that is being prepared."""
-        if (connection := self._connections.get(name)) is None or connection.channel is not channel:
+        if (connection := self.roster.present.get(name)) is None or connection.channel is not channel:
             return False
         return connection.trials > 0 or (self.connection(name) is not None and name in self._target().tables)
 
@@ -100,23 +92,6 @@ class Switches:
     def is_filled(self, name: str) -> bool:
         """Tell whether a switch is connected and holds its intent, or the one before."""
         return (connection := self.connection(name)) is not None and connection.filled
-
-    def missing(self, compilation: Compilation) -> dict[str, str]:
-        """Return the switches of an intent that cannot be reached, each with the reason.
-
-        One in maintenance may be away, or another one by now: nothing goes over it.
-        """
-        wanted = [name for name in compilation.tables if not compilation.in_maintenance(name)]
-        return {name: why for name in wanted if (why := self._absence(name, compilation)) is not None}
-
-    async def wait_for(self, compilation: Compilation, seconds: float) -> dict[str, str]:
-        """Wait until all switches of an intent are there, at most ``seconds``; returns what ``missing`` then says."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                while self.missing(compilation):
-                    self._arrived.clear()
-                    await self._arrived.wait()
-        return self.missing(compilation)
 
     def device_faults(self, now: Compilation, after: Compilation) -> tuple[list[Refusal], list[Refusal]]:
         """Return the faults of ``device_faults`` that an intent brings, and those that are there already.
@@ -136,7 +111,7 @@ class Switches:
         A decided change that a switch refuses would wait for ever, and hold up all others.
         """
         names = after.tables.keys() - now.tables.keys()
-        new = [one for name, one in self._connections.items() if name in names]
+        new = [one for name, one in self.roster.present.items() if name in names]
         with contextlib.ExitStack() as stack:
             for one in new:
                 stack.enter_context(one.on_trial())
@@ -158,43 +133,12 @@ class Switches:
             await connection.bring_to(TableSet)
         return reason
 
-    @staticmethod
-    def _mistaken(connection: SwitchConnection, compilation: Compilation) -> Mistaken | None:
-        return mistaken(compilation.intent.inventory, connection.name, connection.channel.datapath_id)
-
-    def _recognisable(self) -> list[SwitchConnection]:
-        return [one for one in self._connections.values() if self._mistaken(one, self._target()) is None]
-
-    def _absence(self, name: str, compilation: Compilation) -> str | None:
-        """Return why a switch of an intent cannot be reached; None if it can."""
-        connection = self._connections.get(name)
-        if connection is not None and self._mistaken(connection, compilation) is None:
-            return connection.unfit and f"switch {name} was refused, because {connection.unfit}"
-        there = (self._mistaken(one, compilation) for one in self._connections.values())
-        why = next((one.reason for one in there if one is not None and one.switch == name), self.admission.why(name))
-        if connection is not None and (own := self._mistaken(connection, compilation)) is not None:
-            why = why or own.reason  # it has the id of another switch, which the reason is then noted for
-        return f"switch {name} is not connected" + (f": it was refused, because {why}" if why else "")
-
     async def connected(self, name: str, channel: Channel) -> None:
         """Take over a switch that shook hands; serves it until the connection ends."""
-        connection = SwitchConnection(name, channel, self._count)
-        if self._turned_away(connection):
-            return
-        if (older := self._connections.get(name)) is not None:
-            older.channel.close(f"{name} connected again")
-        self._connections[name] = connection
-        self._arrived.set()
-        try:
-            if await self._recognised(connection):
-                await self._serve(connection)
-        finally:
-            if self._connections.get(name) is connection:
-                del self._connections[name]
+        await self.roster.enter(SwitchConnection(name, channel, self._count), self._serve)
 
     async def _serve(self, connection: SwitchConnection) -> None:
         name, channel = connection.name, connection.channel
-        self.admission.admitted(name, bare(_far(connection)))
         _log.info("switch %s connected from %s, datapath id %016x", name, channel.address, channel.datapath_id)
         data = {"switch": name, "datapathId": f"{channel.datapath_id:016x}", "address": channel.address}
         self._publish("switch.connected", data)
@@ -204,51 +148,12 @@ class Switches:
             keeper.add_done_callback(lambda task: self._keeper_ended(connection, task))
         try:
             reason = await channel.closed()
-            if self._connections.get(name) is connection:
+            if self.roster.present.get(name) is connection:
                 _log.warning("switch %s lost: %s", name, reason)
                 self._publish("switch.lost", {"switch": name, "reason": reason})
         finally:
             for keeper in keepers:
                 keeper.cancel()
-
-    def _turned_away(self, connection: SwitchConnection) -> bool:
-        """Close a connection if the switch that it says it is has one already; returns whether that was so.
-
-        Two devices with one certificate would throw each other out for ever.  A switch that comes back at another
-        address is let in once its old connection is found dead.
-        """
-        name, channel = connection.name, connection.channel
-        older, wrong = self._connections.get(name), self._mistaken(connection, self._target())
-        if older is None or self._mistaken(older, self._target()) is not None:
-            return False
-        if wrong is not None:
-            reason, missing = wrong.reason, wrong.switch
-        elif _far(older) != _far(connection):
-            reason = f"another device is connected with its certificate, {older.channel.address}; give it its own"
-            reason, missing = f"{reason}: `odysseyctl ca issue switch NAME --out DIR`, not {name}", None
-        else:
-            return False
-        self.admission.refuse(channel.address, reason, missing)
-        channel.close(reason)
-        return True
-
-    async def _recognised(self, connection: SwitchConnection) -> bool:
-        """Tell whether a connection is the switch that it says it is.
-
-        If not, it is not used, but stays for a while: the next inventory may say that it is right.  Then it is closed,
-        for the switch may have another certificate by now.
-        """
-        if (wrong := self._mistaken(connection, self._target())) is None:
-            return True
-        self.admission.refuse(connection.channel.address, wrong.reason, wrong.switch)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(STRANGER_SECONDS):
-                await connection.channel.closed()
-                return False
-        if self._mistaken(connection, self._target()) is None:
-            return True
-        connection.channel.close(wrong.reason)
-        return False
 
     @staticmethod
     async def _accompany(connection: SwitchConnection, companion: Companion) -> None:
@@ -275,7 +180,7 @@ class Switches:
         first = True
         while True:
             pause = self._verify_seconds
-            if (wrong := self._mistaken(connection, self._target())) is not None:  # by an inventory that came since
+            if (wrong := self.roster.mistaken(connection, self._target())) is not None:  # by a newer inventory
                 connection.channel.close(wrong.reason)
                 return
             try:
@@ -349,7 +254,7 @@ class Switches:
 
     def _are_others_right(self, connection: SwitchConnection, target: Compilation) -> bool:
         """Tell whether every other connected switch holds an intent: an update would change this one alone."""
-        others = (one for one in self._recognisable() if one is not connection)
+        others = (one for one in self.roster.recognisable() if one is not connection)
         return all(self._holds(one, target) for one in others if one.inspected or one.name in target.tables)
 
     async def _take_role(self, connection: SwitchConnection, intent: Compilation | None = None) -> None:
@@ -364,8 +269,7 @@ class Switches:
                 self.admission.refuse(connection.channel.address, connection.unfit, connection.name)
             raise
         if was_unfit:
-            self.admission.admitted(connection.name, bare(_far(connection)))
-            self._arrived.set()
+            self.roster.welcome(connection)
         if reason is not None and connection.role is not None:
             role, generation = connection.role.value, self._tenure.generation
             _log.info("switch %s: %s under generation %d (%s)", connection.name, role, generation, reason)
@@ -384,7 +288,7 @@ class Switches:
             except ChannelError as error:
                 _log.warning("switch %s: %s", connection.name, error)
 
-        await asyncio.gather(*(stand(connection) for connection in self._recognisable()))
+        await asyncio.gather(*(stand(connection) for connection in self.roster.recognisable()))
 
     def expect(self, target: Compilation) -> None:
         """Get ready for an intent that may be decided in a moment; no switch is changed, and nothing waited for."""
@@ -416,8 +320,8 @@ class Switches:
         async with self._updating, contextlib.AsyncExitStack() as locks:
             wanted = self._target().tables.keys()
             there = {name: connection for name in sorted(wanted) if (connection := self.connection(name)) is not None}
-            failed = {name: reason for name, reason in self.missing(self._target()).items() if name not in there}
-            there |= {name: one for name, one in self._connections.items() if name not in wanted and one.inspected}
+            failed = {name: why for name, why in self.roster.missing(self._target()).items() if name not in there}
+            there |= {name: one for name, one in self.roster.present.items() if name not in wanted and one.inspected}
             for name, connection in there.items():
                 await locks.enter_async_context(connection.lock)
                 if name in wanted:
@@ -427,7 +331,7 @@ class Switches:
             failed |= await Update(ours, self._target()).run(self._staging, self.on_applied)
             self.news.tell()
             taken = any(one.role is None for one in ours.values())
-            lost = any(name in failed and self._connections.get(name) is not one for name, one in ours.items())
+            lost = any(name in failed and self.roster.present.get(name) is not one for name, one in ours.items())
             again = taken or lost or self._rerouting.trim(failed)
         return {name: reason for name, reason in failed.items() if name in wanted}, again
 
@@ -454,14 +358,14 @@ class Switches:
         fences = self._intended().all_fences(self.guarded())
         switches = {
             one.name: {
-                "address": bare(_far(one)), "datapathId": f"{one.channel.datapath_id:016x}",
+                "address": bare(far(one)), "datapathId": f"{one.channel.datapath_id:016x}",
                 "ports": [
                     {"port": number, "name": port.name, "up": port.up, "shut": port.shut,
                      "fenced": number in fences.get(one.name, ())}
                     for number, port in sorted((self.ports.states(one.name) or {}).items())
                 ],
             }
-            for one in self._recognisable()
+            for one in self.roster.recognisable()
         }  # fmt: skip
         return {"switches": switches, "refused": self.admission.lately()}
 
@@ -492,8 +396,3 @@ class Switches:
                 "lastVerified": verified.isoformat().replace("+00:00", "Z") if verified else None,
             }
         return found
-
-
-def _far(connection: SwitchConnection) -> str:
-    """Return where a switch connects from, without the port."""
-    return connection.channel.address.rpartition(":")[0]

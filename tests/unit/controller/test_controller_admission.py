@@ -70,7 +70,7 @@ async def test_a_switch_that_an_inventory_brings_is_not_paced_while_it_is_read(
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("controller.switches.switches.STRANGER_SECONDS", 0.05)
+    monkeypatch.setattr("controller.switches.roster.STRANGER_SECONDS", 0.05)
 
 
 @pytest.mark.usefixtures("impatient")
@@ -98,7 +98,7 @@ async def test_a_switch_with_the_certificate_of_another_name_is_told_by_both_nam
 async def test_a_switch_may_connect_before_the_inventory_says_who_it_is_now(
     rig: Rig, name: str, datapath_id: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("controller.switches.switches.STRANGER_SECONDS", 2.0)  # the inventory has to come within it
+    monkeypatch.setattr("controller.switches.roster.STRANGER_SECONDS", 2.0)  # the inventory has to come within it
     await rig.carry_out(samples.shop())
     rig.switches["sw2"].close("gone")
     await rig.settle()
