@@ -23,7 +23,7 @@ from controller.entries import texts
 from controller.entries.changes import Change, FlowChange, MeterChange
 from controller.openflow import batched, device, ports, replies, wire
 from controller.openflow.datapath import DEAD, MAIN, PairSocket, RepairedDatapath
-from controller.openflow.errors import SPARE_REFUSALS, StrayErrors, error_text
+from controller.openflow.errors import SPARE_REFUSALS, StrayErrors, error_kind, error_text
 from controller.openflow.outlet import Outlet
 from controller.openflow.oxm import Malformed
 from controller.switches.channel import (
@@ -35,8 +35,9 @@ from controller.switches.channel import (
     MeterReading,
     NotMasterError,
     StaleGenerationError,
+    TableFullError,
 )
-from controller.switches.device import Device
+from controller.switches.device import Device, Rejection
 from controller.switches.ports import PortChange, PortCounters, PortState
 
 _P, _O = ofproto_v1_3_parser, ofproto_v1_3
@@ -260,13 +261,9 @@ class OpenFlowChannel(Channel):
 
     def _failure(self, message: Any, text: str) -> ChannelError:
         """Return what to raise for an OFPErrorMsg."""
-        match message.type, message.code:
-            case _O.OFPET_BAD_REQUEST, _O.OFPBRC_IS_SLAVE:
-                self._role = None
-                return NotMasterError(text)
-            case _O.OFPET_ROLE_REQUEST_FAILED, _O.OFPRRFC_STALE:
-                return StaleGenerationError(text)
-        return ChannelError(text)
+        if isinstance(error := error_kind(message)(text), NotMasterError):
+            self._role = None
+        return error
 
     def _require_master(self) -> None:
         """To be called before whatever changes the switch or sends packets through it."""
@@ -461,7 +458,7 @@ class OpenFlowChannel(Channel):
         for refusal in self._taken_refusals(sent).values():
             raise ChannelError(f"{self._label}: {refusal}")
 
-    async def attempt(self, changes: Sequence[Change]) -> dict[int, str]:
+    async def attempt(self, changes: Sequence[Change]) -> dict[int, Rejection]:
         """Send changes outside of a bundle, then a barrier; returns what was refused, by number.
 
         Raises ChannelError, also where it is not a change that is refused, but its sender: NotMasterError.
@@ -473,13 +470,16 @@ class OpenFlowChannel(Channel):
         await self._ask([_P.OFPBarrierRequest(self._datapath)], seconds, [wire.messages(changes, sent.start)])
         return self._taken_refusals(sent)
 
-    def _taken_refusals(self, sent: range) -> dict[int, str]:
+    def _taken_refusals(self, sent: range) -> dict[int, Rejection]:
         refused, self._refusals = self._refusals, {}
-        for message in refused.values():
+        found = {}
+        for xid, message in refused.items():
             failure = self._failure(message, f"{self._label}: {error_text(message)}")
             if isinstance(failure, NotMasterError):
                 raise failure
-        return {sent.index(xid): error_text(message) for xid, message in refused.items() if xid in sent}
+            if xid in sent:
+                found[sent.index(xid)] = Rejection(error_text(message), full=isinstance(failure, TableFullError))
+        return found
 
     def on_port(self, listener: Callable[[PortChange], None]) -> None:
         self._port_listener = listener

@@ -11,7 +11,7 @@ from os_ken.ofproto import ofproto_v1_3, ofproto_v1_3_parser
 from controller.entries.changes import Change
 from controller.openflow.datapath import RepairedDatapath
 from controller.switches.channel import ChannelError
-from controller.switches.device import Device, RoleAnswer
+from controller.switches.device import Device, Rejection, RoleAnswer
 
 _P, _O = ofproto_v1_3_parser, ofproto_v1_3
 
@@ -37,7 +37,7 @@ class Wire(Protocol):
 
     async def tell(self, messages: Sequence[Any]) -> None: ...
 
-    async def attempt(self, changes: Sequence[Change]) -> dict[int, str]: ...
+    async def attempt(self, changes: Sequence[Change]) -> dict[int, Rejection]: ...
 
     async def apply_bundle(self, changes: Sequence[Change]) -> None: ...
 
@@ -53,7 +53,7 @@ class OpenFlowDevice(Device):
         [answer] = await self._channel.ask(_P.OFPFeaturesRequest(self._datapath))
         return int(answer.n_tables)
 
-    async def attempt(self, changes: Sequence[Change]) -> Mapping[int, str]:
+    async def attempt(self, changes: Sequence[Change]) -> Mapping[int, Rejection]:
         return await self._channel.attempt(changes)
 
     async def bundle(self, changes: Sequence[Change]) -> None:

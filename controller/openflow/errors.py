@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""OFPT_ERROR in words, and the limits for those that nobody waits for: a switch can send any number."""
+"""OFPT_ERROR by kind and in words, and the limits for those that nobody waits for: a switch can send any number."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import time
 from typing import Any
 
 from os_ken.ofproto import ofproto_v1_3
+
+from controller.switches.channel import ChannelError, NotMasterError, StaleGenerationError, TableFullError
 
 _O = ofproto_v1_3
 _log = logging.getLogger(__name__)
@@ -47,6 +49,18 @@ class StrayErrors:
         if self._seldom.is_due():
             text = "%s (error %d of this connection that answers no request; one in %g s is logged)"
             _log.warning(text, error, self._count, LOGGED_AGAIN_SECONDS)
+
+
+def error_kind(message: Any) -> type[ChannelError]:
+    """Return what an OFPErrorMsg is raised as: decisions go by that, never by its text."""
+    match message.type, message.code:
+        case _O.OFPET_BAD_REQUEST, _O.OFPBRC_IS_SLAVE:
+            return NotMasterError
+        case _O.OFPET_ROLE_REQUEST_FAILED, _O.OFPRRFC_STALE:
+            return StaleGenerationError
+        case _O.OFPET_FLOW_MOD_FAILED, _O.OFPFMFC_TABLE_FULL:
+            return TableFullError
+    return ChannelError
 
 
 def error_text(message: Any) -> str:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from controller.profiles import PROFILES, SwitchProfile
+from controller.switches.device import Rejection
 
 Json = dict[str, Any]
 Answer = Literal["yes", "no", "unknown"]
@@ -38,12 +39,12 @@ def word(value: bool) -> Answer:
     return "yes" if value else "no"
 
 
-def outcome(refusal: str | None) -> Answer:
+def outcome(refusal: Rejection | None) -> Answer:
     """Return what the refusal of an entry tells of what it tried, None: it was accepted.
 
-    A full table refuses everything (OFPFMFC_TABLE_FULL in OpenFlow 1.3.5, 7.4.4.6), and that tells nothing.
+    A full table refuses everything, and that tells nothing.
     """
-    return "yes" if refusal is None else "unknown" if "TABLE_FULL" in refusal else "no"
+    return "yes" if refusal is None else "unknown" if refusal.full else "no"
 
 
 @dataclass(frozen=True, slots=True)

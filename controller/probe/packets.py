@@ -77,7 +77,7 @@ class PacketExperiments:
 
     async def _reflects_by(self, port: int, number: int, entry: FlowEntry) -> tuple[Answer, str]:
         if refused := await self._switch.add([entry]):
-            return "no", next(iter(refused.values()))
+            return "no", refused[0].text
         answers, sent = await self._left(port, self._plan.frame(number), [port])
         [hit] = await self._switch.counted([entry], _all(PACKETS))
         detail = f"{hit} of {PACKETS} packets met the entry, port {port} sent {sent[port]}"
@@ -111,7 +111,7 @@ class PacketExperiments:
         """Let frames in that meet no entry: as if the controller's port were the ingress port, which none names."""
         control = self._plan.numbered(0)
         if refused := await self._switch.add([control]):
-            return [Finding(MISS, "unknown", next(iter(refused.values())))]
+            return [Finding(MISS, "unknown", refused[0].text)]
         await self._device.inject(FROM_CONTROLLER, self._plan.frame(0), PACKETS)
         [hit] = await self._switch.counted([control], _all(PACKETS))
         if hit < PACKETS:
@@ -182,7 +182,7 @@ class PacketExperiments:
             seen = met + passed >= ROUNDS
             tried = outcome(refused.get(number))
             answers[port] = tried if tried != "yes" else "no" if passed else "yes" if seen else "unknown"
-        return [_by_ports(answers, next(iter(refused.values()), ""))]
+        return [_by_ports(answers, str(next(iter(refused.values()), "")))]
 
 
 def _by_ports(answers: Mapping[int, Answer], why: str) -> Finding:

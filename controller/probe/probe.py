@@ -100,7 +100,7 @@ class Probe:
                 await self._switch.read()  # raises where it is the switch that is lost, and not an answer
                 found.append(Finding(trial.name, "unknown", str(error)))
             else:
-                found.append(Finding(trial.name, outcome(why), why or ""))
+                found.append(Finding(trial.name, outcome(why), str(why or "")))
         return found
 
     async def _bundle(self) -> list[Finding]:

@@ -14,7 +14,7 @@ from controller.entries.flows import FlowEntry, GroupEntry, MeterEntry
 from controller.probe.plan import COOKIE, COOKIE_MASK, GROUP, METER, Trial
 from controller.switches.channel import ChannelError, CountedEntry
 from controller.switches.connection import SwitchConnection
-from controller.switches.device import Device
+from controller.switches.device import Device, Rejection
 
 BATCH = 300  # changes at once: the most that a Nexus 9000 takes
 COUNT_SECONDS = 10.0  # how long an entry may take to show what it counted: a Nexus 9000 collects every 7 s
@@ -76,7 +76,7 @@ class ProbedSwitch:
             return known.entries.values()
         return [one.entry for one in (await self.channel.read_flows()).entries if not _is_of_probe(one)]
 
-    async def add(self, entries: Iterable[FlowEntry]) -> Mapping[int, str]:
+    async def add(self, entries: Iterable[FlowEntry]) -> Mapping[int, Rejection]:
         """Add entries; returns why some were refused, by number."""
         return await self.device.attempt([FlowChange("+", entry) for entry in entries])
 
@@ -85,7 +85,7 @@ class ProbedSwitch:
         self._lent += entries
         await self.device.attempt([FlowChange("-", entry) for entry in entries])
 
-    async def refusal(self, trial: Trial) -> str | None:
+    async def refusal(self, trial: Trial) -> Rejection | None:
         """Try one entry; returns why it did not work, None if the switch holds it as it was sent."""
         changes: list[Change] = []
         if trial.group is not None:
@@ -98,7 +98,7 @@ class ProbedSwitch:
         await self.device.attempt([FlowChange("-", trial.entry)])
         if refused:
             return _first(refused)
-        return None if trial.entry in held else "accepted, and not held as it was sent"
+        return None if trial.entry in held else Rejection("accepted, and not held as it was sent")
 
     async def counted(self, entries: Sequence[FlowEntry], done: Callable[[Sequence[int]], bool]) -> Sequence[int]:
         """Return how many packets met each entry, once that is ``done`` or nothing more is to be expected."""
@@ -120,7 +120,7 @@ def _is_of_probe(one: CountedEntry) -> bool:
     return one.entry.cookie & COOKIE_MASK == COOKIE & COOKIE_MASK
 
 
-def _first(refused: Mapping[int, str]) -> str:
+def _first(refused: Mapping[int, Rejection]) -> Rejection:
     return next(iter(refused.values()))
 
 

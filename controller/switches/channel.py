@@ -27,6 +27,10 @@ class NotMasterError(ChannelError):
     """A write was refused because the switch takes writes from another controller."""
 
 
+class TableFullError(ChannelError):
+    """An entry was refused for lack of room (OFPFMFC_TABLE_FULL in OpenFlow 1.3.5, 7.4.4.6)."""
+
+
 class StaleGenerationError(ChannelError):
     """A role was refused because another controller had one under a higher ``generation``, which the switch told."""
 

@@ -25,6 +25,17 @@ class RoleAnswer:
     refusal: str | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class Rejection:
+    """Why a switch did not take a change; ``full``: its table has no room, whatever the entry is."""
+
+    text: str
+    full: bool = False
+
+    def __str__(self) -> str:
+        return self.text
+
+
 class Device(ABC):
     """Every method raises ChannelError if the connection ends or an answer does not come in time."""
 
@@ -33,7 +44,7 @@ class Device(ABC):
         """Return how many tables the switch says that it has."""
 
     @abstractmethod
-    async def attempt(self, changes: Sequence[Change]) -> Mapping[int, str]:
+    async def attempt(self, changes: Sequence[Change]) -> Mapping[int, Rejection]:
         """Send changes one by one, then a barrier; returns the error of each that was refused, by its number."""
 
     @abstractmethod

@@ -19,7 +19,7 @@ from controller.entries.flows import COOKIE_OWNER_MASK, FlowEntry
 from controller.intent.fabric import SwitchPort
 from controller.intent.topology import avoidable
 from controller.profiles.base import FREE_PORTS
-from controller.switches.channel import Channel
+from controller.switches.channel import Channel, ChannelError, TableFullError
 from controller.switches.portwatch import PortWatch
 
 _log = logging.getLogger(__name__)
@@ -74,12 +74,12 @@ class Rerouting:
             known = self._known = (intended, unused, target)
         return known[2]
 
-    def trim(self, failed: Mapping[str, str]) -> bool:
+    def trim(self, failed: Mapping[str, ChannelError]) -> bool:
         """Hold switches that ``failed`` as full to ``maxEntries`` until all fit; tells whether that is new for one.
 
         Else every update would end there.  No sooner, for a device may hold more than the inventory says.
         """
-        target, refusing = self.target(), (name for name, why in failed.items() if "TABLE_FULL" in why)
+        target, refusing = self.target(), (name for name, why in failed.items() if isinstance(why, TableFullError))
         full = [name for name in refusing if lacking(target, name) and name not in self._left_out]
         for name in full:
             _log.warning("switch %s is full: %d entries of policies are left out", name, lacking(target, name))

@@ -328,11 +328,12 @@ class Switches:
                     connection.channel.delivery = self._target().delivery(name)
             failed |= await self._become_master(there)
             ours = {name: one for name, one in there.items() if one.is_master(self._tenure)}
-            failed |= await Update(ours, self._target()).run(self._staging, self.on_applied)
+            errors = await Update(ours, self._target()).run(self._staging, self.on_applied)
+            failed |= {name: str(error) for name, error in errors.items()}
             self.news.tell()
             taken = any(one.role is None for one in ours.values())
             lost = any(name in failed and self.roster.present.get(name) is not one for name, one in ours.items())
-            again = taken or lost or self._rerouting.trim(failed)
+            again = taken or lost or self._rerouting.trim(errors)
         return {name: reason for name, reason in failed.items() if name in wanted}, again
 
     async def _become_master(self, connections: Mapping[str, SwitchConnection]) -> dict[str, str]:

@@ -97,10 +97,10 @@ class Update:
     def __init__(self, connections: Mapping[str, SwitchConnection], target: Compilation) -> None:
         self._connections = connections
         self._target = target
-        self._failed: dict[str, str] = {}
+        self._failed: dict[str, ChannelError] = {}
         self._made: dict[str, list[Change]] = {}
 
-    async def run(self, staging: Staging, applied: Callable[[Intent], None]) -> dict[str, str]:
+    async def run(self, staging: Staging, applied: Callable[[Intent], None]) -> dict[str, ChannelError]:
         """Carry it out, tell ``applied``, and read back; returns what failed, by switch."""
         await self._everywhere(self._connections, lambda name: self._connections[name].ensure_known())
         ready = [name for name in self._connections if name not in self._failed]
@@ -157,6 +157,6 @@ class Update:
             try:
                 await work(name)
             except ChannelError as error:
-                self._failed[name] = str(error)
+                self._failed[name] = error
 
         await asyncio.gather(*(attempt(name) for name in names))

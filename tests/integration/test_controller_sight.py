@@ -249,6 +249,10 @@ async def test_a_probe_meets_a_full_table(controller: Controller, ctl_lab: Lab) 
     held = switch.flows()
     try:
         answer = await ask(controller, "probe", switch="sw1", capacity=5000, force=True)
+        table = switch.vsctl("get", "bridge", "sw1", "flow_tables:0").strip()
+        switch.vsctl("set", "flow_table", table, "flow_limit=1")
+        with pytest.raises(RpcError, match="no room for an entry"):
+            await ask(controller, "probe", switch="sw1", force=True)
     finally:
         switch.vsctl("clear", "bridge", "sw1", "flow_tables")
     found = next(one for one in answer["findings"] if one["capability"] == "capacity")

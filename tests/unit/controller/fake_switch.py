@@ -42,7 +42,7 @@ class FakeSwitch(Channel):
         self.roles: list[tuple[ControllerRole, int]] = []
         self.writes: list[tuple[Change, ...]] = []
         self.reads: list[tuple[int, int]] = []
-        self.refuse: str | None = None
+        self.refuse: ChannelError | str | None = None
         self.lose_next_write = False
         self.foreign = 0
         self.slow = asyncio.Event()
@@ -93,7 +93,7 @@ class FakeSwitch(Channel):
             raise NotMasterError(f"{self.address}: is slave")
         if self.refuse is not None:
             reason, self.refuse = self.refuse, None
-            raise ChannelError(reason)
+            raise ChannelError(reason) if isinstance(reason, str) else reason
         self.writes.append(tuple(changes))
         if self.lose_next_write:
             self.lose_next_write = False

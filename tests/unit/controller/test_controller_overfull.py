@@ -13,6 +13,7 @@ import pytest
 from controller.compile.compiler import capacity_refusals
 from controller.compile.room import trimmed
 from controller.entries.flows import TableSet
+from controller.switches.channel import ChannelError, TableFullError
 from rdmp.participant import Refused
 from tests.unit.controller import samples, single_tables
 from tests.unit.controller.participant_rig import ADMITTED, NEW, Rig
@@ -51,8 +52,10 @@ async def test_all_nodes_can_leave_one_by_one(excess: int) -> None:
             await rig.carry_out({key: None}, "withdraw")
 
 
-@pytest.mark.parametrize(("failure", "full"), [("no answer within 5 s", False), ("OFPFMFC_TABLE_FULL", True)])
-async def test_entries_are_left_out_only_for_a_device_that_is_full(failure: str, full: bool) -> None:
+@pytest.mark.parametrize(
+    ("failure", "full"), [(ChannelError("TABLE_FULL: no answer within 5 s"), False), (TableFullError("no room"), True)]
+)
+async def test_entries_are_left_out_only_for_a_device_that_is_full(failure: ChannelError, full: bool) -> None:
     async with upgraded(20) as rig:
         switch, switches = rig.switches["sw2"], rig.participant.switches
         for one, port in product(rig.switches.values(), (1, 2, 3, 101)):

@@ -22,6 +22,7 @@ from controller.probe.switch import ProbedSwitch
 from controller.profiles import PROFILES
 from controller.switches.channel import ChannelError, ControllerRole, FlowReading
 from controller.switches.connection import SwitchConnection
+from controller.switches.device import Rejection
 from tests.unit.controller import samples
 from tests.unit.controller.tried_switch import TriedDevice, TriedSwitch, hurry, lowest
 
@@ -262,7 +263,7 @@ async def test_the_lowest_entry_is_put_back_after_an_abort_also_if_the_caller_is
 ) -> None:
     inner = TriedDevice.attempt
 
-    async def attempt(device: TriedDevice, changes: Sequence[Change]) -> Mapping[int, str]:
+    async def attempt(device: TriedDevice, changes: Sequence[Change]) -> Mapping[int, Rejection]:
         uncovered.run.cancel()  # at each step of the tidying once more
         await asyncio.sleep(0)
         return await inner(device, changes)

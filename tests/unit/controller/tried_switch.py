@@ -29,7 +29,7 @@ from controller.entries.flows import (
     match,
 )
 from controller.switches.channel import ChannelError, CountedEntry, FlowReading
-from controller.switches.device import Device, RoleAnswer
+from controller.switches.device import Device, Rejection, RoleAnswer
 from controller.switches.ports import PortCounters
 from tests.unit.controller.fake_switch import FakeSwitch
 
@@ -137,7 +137,7 @@ class TriedDevice(Device):
     async def tables(self) -> int:
         return self.switch.model.tables
 
-    async def attempt(self, changes: Sequence[Change]) -> Mapping[int, str]:
+    async def attempt(self, changes: Sequence[Change]) -> Mapping[int, Rejection]:
         switch, refused = self.switch, {}
         switch._check()
         if switch.lost_after is not None:
@@ -149,7 +149,7 @@ class TriedDevice(Device):
         for number, change in enumerate(changes):
             full = isinstance(change, FlowChange) and change.op == "+" and len(switch.tables.entries) >= switch.room
             if switch.refuses(change) or full:
-                refused[number] = "TABLE_FULL" if full else "BAD"
+                refused[number] = Rejection("TABLE_FULL" if full else "BAD", full)
             elif switch.honours:
                 switch.tables = patched(switch.tables, [change])
             else:
