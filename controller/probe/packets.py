@@ -77,7 +77,7 @@ class PacketExperiments:
 
     async def _reflects_by(self, port: int, number: int, entry: FlowEntry) -> tuple[Answer, str]:
         if refused := await self._switch.add([entry]):
-            return "no", refused[0].text
+            return outcome(refused[0]), refused[0].text
         answers, sent = await self._left(port, self._plan.frame(number), [port])
         [hit] = await self._switch.counted([entry], _all(PACKETS))
         detail = f"{hit} of {PACKETS} packets met the entry, port {port} sent {sent[port]}"

@@ -340,6 +340,12 @@ async def test_a_full_table_is_no_reason_to_say_that_a_switch_can_do_nothing(com
         await probed(switch, compilation)
 
 
+async def test_a_way_back_that_finds_no_room_is_not_taken_for_one_that_fails(compilation: Compilation) -> None:
+    switch = TriedSwitch(compilation.tables["sw1"])
+    switch.room, switch.reflects = len(switch.tables.entries) + 1, False
+    assert (await probed(switch, compilation))["reflects"].found == "unknown"
+
+
 # Plans
 
 
