@@ -7,6 +7,8 @@ import asyncio
 import contextlib
 import os
 import signal
+import socket
+import ssl
 import sys
 from collections.abc import AsyncIterator
 from functools import partial
@@ -21,6 +23,7 @@ from lab.databases import PostgreSQL, Servers
 from odyssey.api.store_certificates import StoreCertificates
 from odyssey.audit.recorder import Recorder
 from odyssey.config import StoreSettings
+from odyssey.security.ca import CertificateAuthority
 from odyssey.state.chain import Account
 from odyssey.state.opening import make_database
 from odyssey.state.shared.database import AUDIT_ROWS, AwayError, Database, Entry, Position
@@ -379,13 +382,46 @@ async def test_certificates_are_told_before_they_end(guarded: PostgreSQL) -> Non
         assert told == dict.fromkeys((server, f"{tls}/cert.pem") if severity else (), severity)
 
 
+def with_tls(url: str) -> str:
+    return url.replace("?sslmode=disable", "").replace("&tls=false", "")  # what `fresh()` says to go without
+
+
 async def test_a_server_without_tls_is_refused_unless_the_url_allows_it(tmp_path: Path, url: str) -> None:
-    strict = url.replace("?sslmode=disable", "").replace("&tls=false", "")  # what `fresh()` says to go without
+    strict = with_tls(url)
     assert make_database(strict, None, PATIENCE).tls_servers(), "nothing would warn before their certificates end"
     assert not make_database(url, None, PATIENCE).tls_servers()
     async with Stores(tmp_path, strict, timeout=3.0) as stores:
         with pytest.raises(StoreError, match="SSL"):
             await stores.opened()
+
+
+async def test_a_server_with_the_certificate_of_a_stranger_is_told_nothing(tmp_path: Path, url: str) -> None:
+    real = make_database(url := with_tls(url), None, PATIENCE).tls_servers()
+    CertificateAuthority.create(tmp_path / "ca", "db").issue("monitor", "db1", tmp_path / "tls", hosts=["127.0.0.1"])
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "tls/cert.pem", tmp_path / "tls/key.pem")
+
+    def overhear(listener: socket.socket) -> bytes:
+        listener.settimeout(PATIENCE)
+        with listener.accept()[0] as plain:
+            plain.settimeout(PATIENCE)
+            if real[0].request:
+                plain.recv(len(real[0].request))
+                plain.sendall(real[0].consent)
+            with contextlib.suppress(OSError), context.wrap_socket(plain, server_side=True) as secured:
+                return secured.recv(100)
+        return b""
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        for one in real:
+            url = url.replace(str(one), f"127.0.0.1:{listener.getsockname()[1]}")
+        database = make_database(url, None, 3.0)  # MongoDB takes so long to close without a server
+        asking = asyncio.create_task(database.head())
+        heard = await asyncio.to_thread(overhear, listener)
+    asking.cancel()
+    await asyncio.gather(asking, return_exceptions=True)
+    await database.close()
+    assert not heard
 
 
 async def test_a_new_password_counts_without_a_restart(
