@@ -66,6 +66,29 @@ async def test_a_lost_connection_ends_the_iteration(cluster: Cluster) -> None:
     assert subscription.next_index == index + 1
 
 
+async def test_only_so_many_requests_of_one_connection_wait(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    waiting: list[object] = []
+    stored = asyncio.Event()
+
+    async def slowly(*event: object) -> int:
+        waiting.append(event)
+        await stored.wait()
+        return 1
+
+    limits = dataclasses.replace(FAST, requests_per_peer=1)
+    async with cluster.hub(limits=limits) as (hub, port), await cluster.client(port) as client:
+        monkeypatch.setattr(hub._bus, "publish", slowly)
+        first = asyncio.create_task(client.publish("node.admitted", {}))
+        await until(lambda: bool(waiting))
+        with pytest.raises(RpcError, match="requests_per_peer"):
+            await client.subscribe(["node.admitted"])
+        async with await cluster.client(port) as other:
+            await other.subscribe(["node.admitted"])
+        stored.set()
+        await first
+        await client.subscribe(["node.admitted"])
+
+
 async def test_a_slow_subscriber_is_told_and_cut(cluster: Cluster) -> None:
     limits = dataclasses.replace(FAST, event_window=5, ack_timeout=0.2)
     async with cluster.hub(limits=limits) as (hub, port), await cluster.client(port) as client:
