@@ -57,6 +57,7 @@ from odyssey.orchestrator.images import Images
 from odyssey.orchestrator.latecomers import Latecomers
 from odyssey.orchestrator.leadership import Leadership
 from odyssey.orchestrator.naming import Naming
+from odyssey.orchestrator.offers import Offers
 from odyssey.orchestrator.questions import Questions
 from odyssey.orchestrator.restoration import Restoration
 from odyssey.orchestrator.rivals import Rivals
@@ -194,9 +195,11 @@ class Leader:
         calls = ServiceCalls(engine, self.roles)
         scaling = Scaling(self.scaler, self.decider, questions)
         views = Views(hub, engine, questions, self.events, alarms, scaling, self.decider, self.roles)
-        self.works.append(views.lookout.run)
+        offers = Offers(self.store, view, questions, engine, config.limits.settle_interval)
+        self.works += [views.lookout.run, offers.run]
+        secrets = Secrets(view, questions, self.couriers, calls, self.calls, offers)
         self.parts += [
-            calls, Secrets(view, questions, self.couriers, calls, self.calls), alarms, self.bus, cabling, self.queries,
+            calls, secrets, alarms, self.bus, cabling, self.queries,
             Fabric(view, questions, alarms, engine.seen), EventQueries(self.events),
             ImageQueries(view, questions, self.images, engine), Deciding(self.decider, self.events), scaling, views,
             Names(view, self.naming),

@@ -44,6 +44,17 @@ from rdmp.tls import Caller, Identity
 _log = logging.getLogger(__name__)
 
 
+@contextlib.contextmanager
+def storing() -> Iterator[None]:
+    """Tell who has made a call what to do if the store fails it."""
+    try:
+        yield
+    except FencedError as error:
+        raise RpcError("stopping", f"{error}; repeat the call with the same id at the next leader") from error
+    except StoreError as error:
+        raise RpcError("store_failed", f"{error}; then repeat the call with the same id") from error
+
+
 class ServiceCalls:
     """The Micro-ESB call as an RPC method: role first, then the engine."""
 
@@ -60,12 +71,8 @@ class ServiceCalls:
             _require_platform(peer, permission.service, self._roles)
         self.authorise(peer, permission)
         may_hear_of = hearing(peer, params, self._roles)
-        try:
+        with storing():
             return await self._engine.submit(params, f"{peer.role}/{peer.name}", asked.progress, may_hear_of)
-        except FencedError as error:
-            raise RpcError("stopping", f"{error}; repeat the call with the same id at the next leader") from error
-        except StoreError as error:
-            raise RpcError("store_failed", f"{error}; then repeat the call with the same id") from error
 
     def authorise(self, peer: Caller, permission: Permission) -> None:
         """Raise Forbidden unless `peer` has the permission."""

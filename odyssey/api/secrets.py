@@ -7,13 +7,14 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from odyssey.api.handler import ServiceCalls
+from odyssey.api.handler import ServiceCalls, storing
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.api.roles import Permission
 from odyssey.model.holdings import Needs, secret_key
 from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.calls import CallBook
 from odyssey.orchestrator.couriers import Couriers
+from odyssey.orchestrator.offers import Offers
 from odyssey.orchestrator.questions import Questions
 from odyssey.planning.secrets import Use, may_have, receivers, uses
 from odyssey.state.view import StateView
@@ -24,13 +25,15 @@ class Secrets:
     """RPC methods about secrets. Who may set one may ask for whom it has to be sealed."""
 
     def __init__(
-        self, view: StateView, questions: Questions, couriers: Couriers, calls: ServiceCalls, book: CallBook
-    ) -> None:
+        self, view: StateView, questions: Questions, couriers: Couriers, calls: ServiceCalls, book: CallBook,
+        offers: Offers,
+    ) -> None:  # fmt: skip
         self._view = view
         self._questions = questions
         self._couriers = couriers
         self._calls = calls
         self._book = book
+        self._offers = offers
 
     @answers("secret.list", "platform")
     async def list(self, asked: Asked) -> Answer:
@@ -89,25 +92,33 @@ class Secrets:
         hosts = may_have(snapshot, key, uses(snapshot).get(key))
         if strangers := sealed.keys() - (self._questions.agents() if hosts is None else hosts):
             raise RpcError("refused", f"{', '.join(sorted(strangers))} may not have secret {key}; set it once more")
+        with storing():
+            async with self._offers.making(key, secret["version"], call["id"], sealed):
+                kept = await self._hand_in(asked, key, secret["version"])
+                system = {"platform": platform, "Secret": {**kept, "name": secret["name"]}}
+                return await self._calls.call(replace(asked, params={**call, "data": [{"System": system}]}))
+
+    async def _hand_in(self, asked: Asked, key: str, version: str) -> Mapping[str, Any]:
+        """Have hosts keep the value; returns the fields of Secret in its call."""
         offered = asked.params.get("commitment")
         salts = asked.params.get("salts", {}) if offered is not None else {}
-        held = await self._couriers.held(sealed)
-        new_to = [host for host, has in held.items() if secret["version"] not in has.get(key, ())]
-        kept, refused = await self._couriers.hand_in(key, secret["version"], sealed, offered, salts)
+        kept, refused = await self._couriers.hand_in(key, version, asked.params["sealed"], offered, salts)
         for reason in refused:
             await asked.progress({"kind": "message", "text": f"it gets secret {key} from another host later: {reason}"})
-        if (earlier := await self._book.find(call["id"])) is not None:  # a repeat has another salt, yet is that call
-            kept = {**earlier.request["data"][0]["System"].get("Secret", {}), "version": kept["version"]}
-        elif "commitment" not in kept and kept["version"] == secret["version"]:
+        if (earlier := await self._book.find(asked.params["call"]["id"])) is not None:
+            first = earlier.request["data"][0]["System"].get("Secret", {})  # a repeat has another salt
+            if first.get("version") == kept["version"] == version and not await self._provable(first.get("commitment")):
+                raise RpcError("refused", f"hosts have forgotten the value of call {earlier.id}; set it without --id")
+            return {**first, "version": kept["version"]}
+        if "commitment" not in kept and kept["version"] == version:
             text = f"odysseyctl or the hosts are of an earlier release: no host can tell a forged value of {key}"
             await asked.progress({"kind": "message", "text": text})
-        system = {"platform": platform, "Secret": {**kept, "name": secret["name"]}}
-        try:
-            return await self._calls.call(replace(asked, params={**call, "data": [{"System": system}]}))
-        except RpcError as error:
-            if error.code == "refused" and await self._book.find(call["id"]) is None:
-                await self._couriers.take_back(key, secret["version"], new_to)
-            raise
+        return kept
+
+    async def _provable(self, commitment: str | None) -> bool:
+        """Without the salt of its commitment no host could hand a value on."""
+        told = await self._couriers.certificates()
+        return commitment is None or any(commitment in one.get("commitments", ()) for one in told.values())
 
     def _snapshot(self) -> Snapshot:
         return self._view.snapshot({}, self._questions.present(), {})

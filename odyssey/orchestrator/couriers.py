@@ -133,10 +133,6 @@ class Couriers:
                 found.setdefault("equals", []).append(one)
         return found, refused
 
-    async def take_back(self, key: str, version: str, hosts: Iterable[str]) -> None:
-        """Have hosts forget the value of a call that never began: settling would take it for the newest."""
-        await asyncio.gather(*(self._run(Forget(key, (version,), host)) for host in hosts))
-
     def _in_use(self, key: str) -> set[str]:
         state, name = self._view.state(), key.partition("/")[2]
         return {one for network in uses(state).get(key, Use()).networks for one in in_use(state, network, name)}

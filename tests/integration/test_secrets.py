@@ -18,6 +18,7 @@ import pytest
 
 from agents.vault import METHODS, SecretError, Vault
 from odyssey.model.faults import fault
+from odyssey.orchestrator.steps import StepRunner
 from odyssey.planning.goals import SecretGoal
 from odyssey.planning.steps import PlanRefused
 from rdmp.enrolment import pki_files
@@ -166,6 +167,46 @@ async def test_a_refused_value_stays_on_no_host(world: World, monkeypatch: pytes
     for value in (SECOND, FIRST):
         assert "a paused update" in await world.ctl("secret", "set", KEY, value=value, code=3)
         assert world.values() == before
+
+
+async def test_a_value_that_broke_off_is_forgotten_after_a_restart_and_no_other(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.ctl("secret", "set", KEY, value=FIRST)
+    before, orchestra = world.values(), world.orchestra
+    away = min(before)
+
+    async def breaks(*_: object) -> None:
+        await orchestra.leave(away)
+        raise RpcError("failed", "it broke off")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(StepRunner, "transact", breaks)
+        await world.ctl("secret", "set", KEY, "--id", "second", value=SECOND, code=4)
+    await orchestra.stop()
+    unknown = orchestra.folder / "members" / away / "secrets/shop/other" / f"1-{'a' * 16}"
+    unknown.parent.mkdir()
+    unknown.write_text("set after the store was copied")
+    assert world.values()[away] == SECOND.encode()
+    await orchestra.start()
+    await orchestra.join(away)
+    await until(lambda: all(len(world.vault(host).versions()[KEY]) == 1 for host in before), "it is forgotten")
+    assert "without --id" in await world.ctl("secret", "set", KEY, "--id", "second", value=SECOND, code=3)
+    assert world.values() == before and unknown.exists()
+
+
+async def test_a_value_stays_while_its_call_goes_on_unwatched(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    gate, transact = asyncio.Event(), StepRunner.transact
+
+    async def slow(*arguments: Any) -> Any:
+        await gate.wait()
+        return await transact(*arguments)
+
+    monkeypatch.setattr(StepRunner, "transact", slow)
+    monkeypatch.setattr("odyssey.orchestrator.work.Work.watch", Mock(side_effect=RpcError("refused", "not watched")))
+    await world.ctl("secret", "set", KEY, value=FIRST, code=3)
+    gate.set()
+    assert set(world.values().values()) == {FIRST.encode()}
 
 
 async def test_a_secret_goes_only_when_nobody_names_it_and_then_from_all_hosts(world: World) -> None:
