@@ -147,7 +147,7 @@ class Alarms:
             fabric=fabric, cables=await self._cables(fabric, agents), controllers=self._leading(), netconf=netconf,
             transactions=self._bus.unfinished(), held=held, certificates=self._certificates.known(),
             waits=self._decider.hindrances, blind=self._scaler.blind(), frozen=self._decider.frozen,
-            left_open=left_open(self._view.state()),
+            left_open=left_open(self._view.state(), self._decider.hindrances),
             revoked=frozenset(self.revoked()),
             roster=frozenset(self.roster() if asyncio.get_running_loop().time() >= self._settled else ()),
         )  # fmt: skip

@@ -444,7 +444,7 @@ def _left_open(sight: Sight, platform: str | None = None) -> Iterator[Alarm]:
     for name, kept in sorted(sight.left_open.items()):
         if platform in (None, name):
             text = f"against the last document of {name}, there is still: {named(kept)}"
-            remedy = "its nodes are not those of that document; apply one that says what shall run and be open: "
+            remedy = "nodes are missing or not those of that document; apply one that says what shall run and be open: "
             yield Alarm(Severity.MINOR, f"platform/{name}", text, f"{remedy}odysseyctl platform apply FILE")
 
 

@@ -214,6 +214,8 @@ class WatchStep:
     switches: tuple[str, ...] = ()
     undo: bool = False
     """Whether the wish is that the revisions of `networks` are undone."""
+    closes: bool = False
+    """Whether the wish is also that their platform closes what only old nodes needed, however long that takes."""
 
     @property
     def title(self) -> str:

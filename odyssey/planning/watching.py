@@ -77,7 +77,8 @@ def _rollout(snapshot: Snapshot, key: str, step: WatchStep, why: Wait | None, de
     if rollout.state == DONE and key.partition("/")[0] in departing:
         return Standing(key, f"{text}; what the last document takes away stays until the next platform apply", True)
     if rollout.state == DONE:
-        return Standing(key, text, not _closes(snapshot, key.partition("/")[0]))
+        platform = key.partition("/")[0]
+        return Standing(key, text, not _closes(snapshot, platform) or (not step.closes and _lacks(snapshot, platform)))
     if rollout.state == FAILED and step.undo:
         return Standing(key, f"revision {revision} is undone, {who} revision {rollout.wanted}", True)
     if rollout.state == FAILED:
@@ -88,15 +89,27 @@ def _rollout(snapshot: Snapshot, key: str, step: WatchStep, why: Wait | None, de
     return Standing(key, f"{text}; {why.text}" if why else text, False)
 
 
-def left_open(snapshot: Snapshot) -> dict[str, list[str]]:
-    """By platform, what its last document takes away and nobody is going to close, as after an undo."""
+def left_open(snapshot: Snapshot, why: Mapping[str, Wait] | None = None) -> dict[str, list[str]]:
+    """By platform, what its last document takes away and nobody is about to close, as after an undo.
+
+    `why` tells what networks wait for: a call that works on one is yet to start the nodes that are missing.
+    """
+    in_work = {key.partition("/")[0] for key, one in (why or {}).items() if one.cause in (Cause.CALL, Cause.FIRST_CALL)}
     found = {}
     for name, wanted in snapshot.wanted.items():
         standing = snapshot.platforms.get(name, wanted)
         failed = any(snapshot.rollout(network.key).state == FAILED for network in standing.networks.values())
-        if (kept := list(surplus(standing, wanted))) and (failed or _departs(snapshot, name)):
+        stuck = failed or (name not in in_work and _lacks(snapshot, name))
+        if (kept := list(surplus(standing, wanted))) and (stuck or _departs(snapshot, name)):
             found[name] = kept
     return found
+
+
+def _lacks(snapshot: Snapshot, platform: str) -> bool:
+    """Whether what is to be closed waits for nodes that are missing, and for no update."""
+    keys = [one.key for one in snapshot.wanted[platform].networks.values() if one.key in snapshot.networks]
+    short = any(len(snapshot.admitted(key)) < snapshot.networks[key].count for key in keys)
+    return short and not any(snapshot.rollout(key).active for key in keys)
 
 
 def _departs(snapshot: Snapshot, platform: str) -> bool:

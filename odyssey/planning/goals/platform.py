@@ -90,8 +90,8 @@ class ApplyGoal(Goal):
         moves = moves or any(not target(network).reached for network in meanwhile.networks.values())
         moves = moves or any(builder.now.standby(network.key) for network in leaving)
         first = meanwhile if moves or rolling else wanted
-        # What an update has left to close is remembered up to the last step, or nobody would go on after a crash.
-        owed = wanted if first != wanted == builder.now.wanted.get(wanted.name) else None
+        # What is left to close is remembered from the first step to the last, or nobody would go on after a crash.
+        owed = wanted if first.document != wanted.document else None
         with _keeping_the_first(builder, keys_of(wanted)):
             store_platform(builder, first, wanted, later=owed, gaining=gaining)
         _recall(builder)
@@ -327,7 +327,7 @@ def _watch(builder: Builder, start: Snapshot, keys: Iterable[str]) -> None:
     builder.notes += label_notes(start, builder.now, rollouts)
     if watched := {key: rollout.to for key, rollout in rollouts.items() if rollout.active}:
         builder.notes += [*surge_notes(builder.now, watched), *successor_notes(builder.now, watched)]
-        builder.wait(WatchStep(watched))
+        builder.wait(WatchStep(watched, closes=True))
 
 
 def _converted(now: Snapshot, revisions: Mapping[str, int]) -> Iterator[Fault]:

@@ -10,9 +10,11 @@ from unittest.mock import patch
 import pytest
 
 from odyssey.model.holdings import Holdings
+from odyssey.model.waits import Cause, Wait
 from odyssey.planning.goals import (
     RestartGoal,
     RevisionGoal,
+    plan,
 )
 from odyssey.planning.steps import WatchStep
 from odyssey.planning.watching import left_open, stands
@@ -90,3 +92,34 @@ def test_the_closing_of_old_ports_brings_no_image_that_hosts_have_under_the_tag(
         cluster.settle()
     assert cluster.revisions() == {asked}
     assert bool(world.state.wanted) == bool(left_open(look().state)) == undone
+
+
+def cut_off(cluster: Cluster, steps: int, **app: Any) -> Any:
+    """Begin an apply that brings a network and closes a port; returns its document."""
+    document = shop(**app)
+    document["networks"]["cache"] = network(3, count=1)
+    document["networks"]["app"]["dependsOn"] = {"cache": opening(6379)}
+    goal: Any = apply_platform(document).goal(cluster.world.state)
+    for step in plan(cluster.world.state, goal).steps[:steps]:
+        cluster.world.carry_out(step)
+    return goal.document
+
+
+@pytest.mark.parametrize("steps", [1, 2])
+@pytest.mark.parametrize("app", [{}, {"environment": {"V": "2"}}])
+def test_what_an_apply_was_to_close_is_closed_without_it(cluster: Cluster, steps: int, app: Any) -> None:
+    document = cut_off(cluster, steps, **app)
+    cluster.settle()
+    assert cluster.world.state.platforms["shop"].document == document and not cluster.world.state.wanted
+
+
+@pytest.mark.parametrize("broken", ["app", "cache"])
+def test_or_told_while_its_nodes_do_not_start(cluster: Cluster, broken: str) -> None:
+    cut_off(cluster, 1, **({"environment": {"V": "2"}} if broken == "app" else {}))
+    assert not left_open(cluster.world.state, {"shop/cache": Wait("the apply", Cause.FIRST_CALL)})
+    cluster.breaks = lambda goal: goal.network == broken
+    cluster.settle()
+    assert left_open(cluster.world.state) == {"shop": ["the old dependsOn of app"]}
+    watch = cluster.world.reach(RestartGoal("shop", "db", 1)).steps[-1]
+    cluster.settle()
+    assert isinstance(watch, WatchStep) and stands(cluster.world.state, watch, {})[0].over

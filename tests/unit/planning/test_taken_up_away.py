@@ -37,7 +37,7 @@ def interrupted(old: Json, new: Json, looks: int = 2) -> tuple[World, Goal, Goal
 @KINDS
 def test_the_apply_goes_on_watching(more: Json) -> None:
     world, goal, _ = interrupted(document("1", **more), document("2", **more))
-    assert world.reach(goal).steps == (WatchStep({"shop/cache": 2, "shop/db": 2}),)
+    assert world.reach(goal).steps == (WatchStep({"shop/cache": 2, "shop/db": 2}, closes=True),)
 
 
 @KINDS
