@@ -22,7 +22,7 @@ QUESTIONS = (
 OWN_RECORDS = frozenset({
     "service.call", "secret.set", "token.create", "tx.resolve", "audit.sign", "audit.archive", "ca.revoke", "ca.rotate",
     "certificate.renew", "session.create", "session.open", "session.close", "session.end", "store.doubt",
-    "store.settle", "login.end", "machine.token",
+    "store.settle", "login.end", "machine.token", "call.abort",
 })  # fmt: skip
 """They put their record into the commit that does the deed; of a link that is its sign-in."""
 _ON = ("platform", "network", "node", "switch", "host", "role", "name", "subject", "id")

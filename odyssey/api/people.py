@@ -26,8 +26,8 @@ from rdmp.texts import named, similar
 from rdmp.tls import Caller
 
 LOOK_UP_SECONDS = 20.0
-_OF_OTHERS = ("call.show", "role.list", "role.explain")
-"""Methods that need a role only where they tell of somebody else."""
+_OF_OTHERS = ("call.abort", "call.show", "role.list", "role.explain")
+"""Methods that need a role only where they concern somebody else."""
 
 
 class People:

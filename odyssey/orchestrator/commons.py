@@ -135,8 +135,8 @@ class Commons:
             raise RpcError("busy", f"it waits for {conflict or 'a call that came first'}")
         if (left := end - asyncio.get_running_loop().time()) <= 0:
             text = f"{conflict} is still being changed after {self._limits.lock_wait:g} s; {self._remedy(work, names)}"
-            raise RpcError("busy", text)
-        work.tell({"kind": "message", "text": f"waiting for {conflict}"})
+            raise RpcError("busy", text + self._past_a_pull(work, names))
+        work.tell({"kind": "message", "text": f"waiting for {conflict}{self._past_a_pull(work, names)}"})
         await self.leave(work)  # whom it waits for may need them to come to an end
         with contextlib.suppress(TimeoutError):
             await self._locks.wait(min(left, self._limits.settle_interval))
@@ -151,6 +151,14 @@ class Commons:
                 raise RpcError("busy", text)
             with contextlib.suppress(TimeoutError):
                 await self._locks.wait(min(left, self._limits.settle_interval))
+
+    def _past_a_pull(self, work: Work, names: frozenset[str]) -> str:
+        """How to end a call that is in the way, if that waits for images."""
+        for other in self._running.values():
+            known = not other.own and (not work.confined or other.caller == work.caller)
+            if other.fetching is not None and known and other.call.id in map(self._locks.holder, names):
+                return f"; if its image does not come: odysseyctl call abort {other.call.id}"
+        return ""
 
     def _remedy(self, work: Work, names: frozenset[str]) -> str:
         """What helps a call that has waited in vain: to repeat it does not, if it is the cure of what it waits for."""

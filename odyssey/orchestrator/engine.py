@@ -440,7 +440,7 @@ class Engine:
                 return End() if work.own and step.networks else await self._follow(work, step)
             if isinstance(step, FetchStep):
                 if failed := await self._precedence.fetch(work, number, step, alone=len(planned.steps) == 1):
-                    return End.not_brought(step.title, failed)
+                    return failed
                 continue
             if isinstance(step, CopyStep):
                 if (why := await self._runner.copy(number, step, work.tell, self._view.state)) is not None:

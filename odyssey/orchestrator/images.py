@@ -11,7 +11,7 @@ import contextlib
 import functools
 import logging
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 from weakref import WeakValueDictionary
@@ -146,10 +146,9 @@ class Images:
             }  # fmt: skip
             try:
                 pulls = reference is not None and not (known and image)
-                async with self._turn_to_pull(host, str(reference)) if pulls else contextlib.nullcontext():
-                    answer = await self._questions.ask(
-                        host, "image_fetch", params, FETCH_SECONDS, lambda message: told(host, message)
-                    )
+                tell = functools.partial(told, host)
+                ask = functools.partial(self._questions.ask, host, "image_fetch", params, FETCH_SECONDS, tell)
+                answer = await (self._pull_in_turn(host, str(reference), ask) if pulls else ask())
                 return str(answer["image"])
             except RpcError as error:
                 if error.code == "unknown_method":
@@ -158,13 +157,19 @@ class Images:
                     raise
             await asyncio.sleep(BUSY_SECONDS)
 
-    @contextlib.asynccontextmanager
-    async def _turn_to_pull(self, host: str, reference: str) -> AsyncIterator[None]:
-        async with (
-            self._pulls.setdefault((host, registry_of(reference)), asyncio.Semaphore(self._limits.pulls_per_registry)),
-            self._pulls.setdefault((host,), asyncio.Semaphore(self._limits.pulls)),
-        ):
-            yield
+    async def _pull_in_turn(
+        self, host: str, reference: str, ask: Callable[[], Awaitable[Mapping[str, Any]]]
+    ) -> Mapping[str, Any]:
+        """No agent can break a pull off. So one that has begun keeps its turn, also if nobody waits for it any more."""
+        limits = {(host, registry_of(reference)): self._limits.pulls_per_registry, (host,): self._limits.pulls}
+        with contextlib.ExitStack() as turns:
+            for key, most in limits.items():
+                await (turn := self._pulls.setdefault(key, asyncio.Semaphore(most))).acquire()
+                turns.callback(turn.release)
+            pull, taken = asyncio.ensure_future(ask()), turns.pop_all()
+        pull.add_done_callback(lambda _: taken.close())
+        pull.add_done_callback(lambda _: pull.cancelled() or pull.exception())  # its caller may be gone
+        return await asyncio.shield(pull)
 
     def _login(self, reference: str | None) -> Mapping[str, Any]:
         inventory = self._view.state().inventory

@@ -98,8 +98,8 @@ class Precedence:
                 await self._runner.drain(step, work.tell, lost)
             work.drained |= waited
 
-    async def fetch(self, work: Work, number: int, step: FetchStep, *, alone: bool) -> Mapping[str, str]:
-        """Get images to hosts; returns by host why one could not be had.
+    async def fetch(self, work: Work, number: int, step: FetchStep, *, alone: bool) -> End | None:
+        """Get images to hosts; returns the end that this puts to its plan, if any.
 
         A pull stands `alone`: the rest is planned anew. A registry may stall, so repairs and thresholds go on.
         """
@@ -107,7 +107,16 @@ class Precedence:
             work.forget_nodes()
             work.outdated = True
         async with self._lending(work, freely=freely):
-            return await self._runner.fetch(number, step, work.tell)
+            aborted = work.fetching = asyncio.get_running_loop().create_future()
+            coming = asyncio.create_task(self._runner.fetch(number, step, work.tell), name=f"images {work.call.id}")
+            try:
+                await asyncio.wait([coming, aborted], return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                work.fetching = None
+                coming.cancel()
+        if aborted.done():
+            return End("failed", {"code": "aborted", "message": f"{step.title}: {aborted.result()}"})
+        return End.not_brought(step.title, failed) if (failed := coming.result()) else None
 
     def _is_untouched(self, work: Work) -> bool:
         """Whether it is an apply that has changed nothing yet, and overtakes no update: that must not spread.

@@ -68,6 +68,8 @@ class Work:
     watchers: list[asyncio.Queue[Mapping[str, Any] | None]] = field(default_factory=list)
     abortable: bool = False
     """Whether its last transaction is a start that is in work, and that may be aborted for a repair."""
+    fetching: asyncio.Future[str] | None = None
+    """While it waits for images: takes the reason for which it shall give that up."""
     drained: set[tuple[str, str]] = field(default_factory=set)
     """Nodes that it has waited for, each with the transaction that changed it last."""
     gave_way: int = 0

@@ -16,7 +16,9 @@ from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.steps import StepRunner
 from rdmp.participant import Refused
+from rdmp.rpc import RpcError
 from tests.integration.orchestra import HOSTS, INVENTORY, Orchestra, Recorder
+from tests.integration.test_orchestrator_roles import somebody
 from tests.integration.test_placement import TAG, apply, behind_a_registry, hosts, scale
 from tests.unit.planning.worlds import network, opening, platform
 from tests.waiting import PATIENCE, until
@@ -205,6 +207,27 @@ async def test_a_lost_node_is_replaced_while_a_registry_stalls(
     finally:
         gate.set()
     assert [(await one)["state"] for one in (call, later)] == ["done", "done"]
+
+
+@pytest.mark.parametrize("atomic", [False, True])
+async def test_a_stalled_pull_is_ended(orchestra: Orchestra, monkeypatch: pytest.MonkeyPatch, atomic: bool) -> None:
+    behind_a_registry(orchestra, monkeypatch)
+    await apply(orchestra, 2, image=TAG)
+    asked, gate = stalling(monkeypatch, image := TAG.replace(":1", ":2"))
+    document = platform({"app": network(30, count=2, image=image, update={"soak": 0})})
+    call = asyncio.create_task(orchestra.serve("addPlatform", "slow", {"document": document}, atomic=atomic))
+    try:
+        await until(asked.is_set, "the pull")
+        later = asyncio.create_task(orchestra.serve("scaleNetwork", "later", scale(1)))
+        async with somebody(orchestra, "stranger", "publisher") as client:
+            with pytest.raises(RpcError, check=lambda error: error.code == "forbidden"):
+                await client.call("call.abort", {"id": "slow"})
+        await orchestra.ask("call.abort", id="slow")
+        answer = await call
+        assert "aborted by operator/" in answer["error"]["message"] and not answer["transactions"]
+        assert (await later)["state"] == "done"
+    finally:
+        gate.set()
 
 
 @pytest.mark.parametrize("fault", [power_cut, hang])

@@ -96,6 +96,14 @@ def call() -> None:
     """Service calls: what somebody asked for."""
 
 
+@call.command("abort")
+@click.argument("call_id", metavar="ID")
+def abort_call(app: App, call_id: str) -> None:
+    """End a call that waits for images, as from a registry that stalls. It fails, and others can go on."""
+    app.answer("call.abort", {"id": call_id})
+    app.out.line(f"{call_id} waits for its images no longer; how it ends: odysseyctl call show {call_id}")
+
+
 @call.command("show")
 @click.argument("call_id", metavar="ID")
 def show_call(app: App, call_id: str) -> None:

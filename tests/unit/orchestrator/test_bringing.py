@@ -44,3 +44,21 @@ async def test_pulls_leave_a_host_room_for_other_calls_and_other_registries(regi
     images = Images(Mock(), Mock(state=lambda: Mock(inventory=None)), Mock(ask=ask), limits)
     assert not await images.bring(Fetch("h1", None, f"r{n % registries}.example/a@sha256:{n:064}") for n in range(70))
     assert max(open_calls) == most
+
+
+async def test_a_pull_that_is_given_up_keeps_its_turn_until_the_host_has_ended_it() -> None:
+    asked: asyncio.Queue[asyncio.Future[Any]] = asyncio.Queue()
+
+    async def ask(*_: object) -> Any:
+        asked.put_nowait(answer := asyncio.get_running_loop().create_future())
+        return await answer
+
+    images = Images(Mock(), Mock(state=lambda: Mock(inventory=None)), Mock(ask=ask), OrchestratorLimits(pulls=1))
+    first, second = (asyncio.create_task(images.bring([Fetch("h1", None, f"r.io/a@sha256:{n:064}")])) for n in (1, 2))
+    pull = await asked.get()
+    first.cancel()
+    await asyncio.wait([first])
+    assert asked.empty() and not pull.done()
+    pull.set_result({"image": "any"})
+    (await asked.get()).set_result({"image": "any"})
+    assert not await second
