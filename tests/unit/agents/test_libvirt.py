@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import struct
 from collections.abc import Mapping
@@ -19,6 +20,7 @@ from agents.libvirt import domain, guest
 from agents.libvirt.disks import CONSOLE_LINES, last_lines, unfit
 from agents.libvirt.domain import Identity, Spec
 from agents.libvirt.hypervisor import Hypervisor
+from agents.libvirt.machine import switch_off
 from agents.libvirt.participant import WithMachines
 from agents.libvirt.settings import Libvirt
 from rdmp.enrolment import EnrolmentError, Unanswered
@@ -125,3 +127,12 @@ async def test_a_machine_tries_to_join_while_nobody_answers_but_not_after_a_refu
     with pytest.raises(EnrolmentError, match="used up"):
         await guest.join({"name": "h3-vm1", "token": "t", "enrolment": ["tls:192.0.2.1:7421"]}, tmp_path)
     assert capsys.readouterr().out.count("no route") == 1
+
+
+@pytest.mark.parametrize("off", [True, False])
+async def test_a_slow_answer_of_libvirt_is_not_held_against_a_machine(off: bool) -> None:
+    async def active() -> dict[str, str]:
+        await asyncio.sleep(0.01)
+        return {} if off else {WHO.uuid: "running"}
+
+    assert await switch_off(WHO, AsyncMock(active=active), 0) is off
