@@ -86,11 +86,11 @@ class Engine:
         """Hosts that were lost at the last look, and how that is known."""
         self.ill: Mapping[str, str] = {}
         """Nodes that were not healthy at the last look, and why."""
-        self._precedence = Precedence(view, calls, self.locks, self._commons, runner, limits)
-        self.take_failed = self._precedence.take_failed
         self.on_start: list[Callable[[Work], None]] = []
         self.on_end: list[Callable[[], None]] = []
-        """Called whenever something that changed the state has ended, and has let go of its locks."""
+        """Called whenever something that changed the state has ended, or locks are free that a repair waits for."""
+        self._precedence = Precedence(view, calls, self.locks, self._commons, runner, limits, self.on_end)
+        self.take_failed = self._precedence.take_failed
 
     async def submit(
         self, request: Mapping[str, Any], subject: str, listener: Listener, may_hear_of: MayHearOf = lambda _: True
@@ -213,7 +213,7 @@ class Engine:
 
     def make_way(self, needed: frozenset[str]) -> None:
         """Let the calls give way that hold objects which urgent goals need."""
-        self._precedence.claim(needed, self._running.values())
+        self._precedence.claim(needed, self._running.values(), fencing=bool(self.lost))
 
     def _start(self, work: Work) -> Work:
         """Begin the work of a call, unless that runs already; returns what runs."""

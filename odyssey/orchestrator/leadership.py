@@ -398,14 +398,18 @@ class Leadership:
         """Let no transaction wait for hosts that are lost, each with the reason: others need what it holds."""
         freed = set()
         for record in self._view.unfinished():
-            needed = record.participants if record.state == "preparing" else self._hub.awaited(record.id)
-            for name in hosts.keys() & set(needed):
+            for name in hosts.keys() & record.participants.keys() if record.state == "preparing" else ():
                 freed.add(record.id)
-                if record.state == "preparing":
-                    self._lost[name] = hosts[name]
-                    self._hub.abort(record.id, hosts[name])
-                else:
-                    await self._let_go(record.id, name, hosts[name])
+                self._lost[name] = hosts[name]
+                self._hub.abort(record.id, hosts[name])
+        # Once it is aborted, it waits for the same host to confirm that.
+        await self._hub.until(
+            lambda: all(one.state != "preparing" for one in self._view.unfinished() if one.id in freed), FREED_SECONDS
+        )
+        for record in self._view.unfinished():
+            for name in hosts.keys() & set(self._hub.awaited(record.id)) if record.state != "preparing" else ():
+                freed.add(record.id)
+                await self._let_go(record.id, name, hosts[name])
         await self._hub.until(lambda: not freed.intersection(one.id for one in self._view.unfinished()), FREED_SECONDS)
 
     def _spared(self, tx: str, name: str, now: float) -> str | None:

@@ -26,6 +26,8 @@ class LockTable:
         self._overtaken: set[str] = set()
         self._also_held = also_held
         self._freed = asyncio.Condition()
+        self.on_free: Callable[[Set[str]], None] = lambda _: None
+        """Hears of what is released or lent."""
 
     def conflict(
         self, names: Collection[str], me: str | None = None, *, borrows: bool = False, own: bool = False
@@ -81,6 +83,10 @@ class LockTable:
             self._freely.add(holder)
         await self._free(holder, keep)
 
+    def was_borrowed(self, holder: str) -> bool:
+        """Whether somebody has taken any of what `holder` is lending."""
+        return holder in self._overtaken
+
     async def reclaim(self, holder: str) -> bool:
         """Wait until `holder` has back what it lent; tells whether somebody had any of it meanwhile."""
         self._freely.discard(holder)
@@ -102,6 +108,7 @@ class LockTable:
         before = self._holders
         self._holders = {name: other for name, other in before.items() if other != holder or name in keep}
         if len(self._holders) < len(before):  # else two that are turned away would wake each other without end
+            self.on_free(before.keys() - self._holders.keys())
             async with self._freed:
                 self._freed.notify_all()
 

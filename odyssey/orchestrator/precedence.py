@@ -10,7 +10,7 @@ The same goes for the admission that ends the outage of a network, which needs t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Container, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Container, Iterable, Mapping, Set
 from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import replace
 
@@ -41,8 +41,11 @@ class Precedence:
 
     def __init__(
         self, view: StateView, calls: CallBook, locks: LockTable, commons: Commons, runner: StepRunner,
-        limits: OrchestratorLimits,
+        limits: OrchestratorLimits, waiting: Iterable[Callable[[], None]],
     ) -> None:  # fmt: skip
+        """Those `waiting` are called when locks become free that urgent goals need."""
+        self._waiting = waiting
+        locks.on_free = self._freed
         self._view = view
         self._calls = calls
         self._commons = commons
@@ -50,6 +53,7 @@ class Precedence:
         self._runner = runner
         self._limits = limits
         self._needed: Collection[str] = ()
+        self._fencing = False
         self._looked = asyncio.Event()
         self._failed: dict[str, str] = {}
 
@@ -58,9 +62,13 @@ class Precedence:
         failed, self._failed = self._failed, {}
         return failed
 
-    def claim(self, needed: Collection[str], running: Iterable[Work]) -> None:
+    def _freed(self, names: Set[str]) -> None:
+        for tell in () if names.isdisjoint(self._needed) else self._waiting:
+            tell()
+
+    def claim(self, needed: Collection[str], running: Iterable[Work], *, fencing: bool) -> None:
         """Note the objects that are needed from now on, and abort the starts that are in the way."""
-        self._needed = needed
+        self._needed, self._fencing = needed, fencing
         self._looked.set()
         for work in running if needed else ():
             if work.abortable and self._is_in_the_way(work):
@@ -74,6 +82,8 @@ class Precedence:
         # A move that is planned anew copies again, while its node is down.
         if step.starts() and not step.ends_a_move() and self._is_in_the_way(work):
             await self._give_way(work)
+        elif self._delays_a_fence(work, step):
+            await self._give_way(work, one_try=True)
         if work.outdated:
             return OUTDATED
         outcome = await self._transact(work, number, step)
@@ -150,15 +160,26 @@ class Precedence:
         patient = not work.own and work.gave_way < self._limits.replans
         return patient and not self._locks.held_by(work.call.id).isdisjoint(self._needed)
 
-    async def _give_way(self, work: Work) -> None:
-        """Wait until no repair needs what `work` holds, at most `give_way` seconds."""
+    def _delays_a_fence(self, work: Work, step: TransactionStep) -> bool:
+        """Whether a step would take nodes away while lost ones still get requests, or keep their network during a stop.
+
+        A call waits only for one try of the fence: what it removes may make the room for that.
+        """
+        if not self._fencing or work.gave_way or work.call.request.get("SYSServiceID") == "moveVolume":
+            return False
+        withdraws = any(event["topic"] == "node.withdrawn" for event in step.events)
+        keeps = bool(step.stops()) and not set(step.objects).isdisjoint(self._needed)
+        return (withdraws or keeps) and self._is_in_the_way(work)
+
+    async def _give_way(self, work: Work, *, one_try: bool = False) -> None:
+        """Wait until no repair needs what `work` holds, or has had `one_try`; at most `give_way` seconds."""
         work.gave_way += 1
         work.tell({"kind": "message", "text": "waiting for a repair: nodes that are lost, ill or missing come first"})
         held = self._locks.held_by(work.call.id)
         async with self._lending(work):
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._limits.give_way):
-                    while not held.isdisjoint(self._needed):
+                    while not (held.isdisjoint(self._needed) or (one_try and self._locks.was_borrowed(work.call.id))):
                         self._looked.clear()
                         await self._looked.wait()
 
