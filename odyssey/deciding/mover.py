@@ -70,6 +70,13 @@ class Terms:
     in_order: bool = False
     ahead: int = 0
 
+    @property
+    def spared(self) -> int:
+        """How many old nodes stay until the canary is judged: one to compare it with, unless it may need the room."""
+        if self.canary is None:
+            return 0
+        return max(self.count - self.canary, 0 if self.unavailable else min(1, self.count, self.surge))
+
 
 @dataclass(frozen=True, slots=True)
 class Move:
@@ -170,8 +177,8 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     serving = {member for member in admitted if member.serves and (member.proven or member.verdict is Kind.LEAVE)}
     room = len(serving) - (terms.count - terms.unavailable)
     old = {member for member in leave if member.revision != terms.wanted}
-    # Until the canary is judged so many old ones stay.
-    spared = 0 if terms.canary is None else max(0, terms.count - terms.canary)
+    if len(leave) == len(old) <= terms.spared:  # none of them goes, so new ones that are too many need not wait
+        leave = ()
     names: list[str] = []
     proving = terms.paused and terms.count and any(member.revision == terms.wanted for member in keep)
     needed = sum(member.needed for member in keep) if terms.count else 0
@@ -182,7 +189,7 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     if terms.in_order and len(admitted) > terms.count:  # a lower one that stopped now would not come back
         leave, surplus = (), [*reversed(admitted[terms.count :])]
     for member in (*sorted(leave, key=lambda one: (one.serves, not one.presumed)), *(() if leave else surplus)):
-        if not member.known or (member in old and len(old) <= spared):
+        if not member.known or (member in old and len(old) <= terms.spared):
             continue
         if member in serving:
             if room <= 0:

@@ -154,6 +154,11 @@ class Rollout:
         return self.state in (RUNNING, CANARY, UNDOING)
 
     @property
+    def undecided(self) -> bool:
+        """Whether a judgement or a person has yet to say that the old nodes are to go."""
+        return self.state in (CANARY, PAUSED)
+
+    @property
     def wanted(self) -> int:
         """The revision that all nodes shall have."""
         return self.before if self.state in (UNDOING, FAILED) else self.to

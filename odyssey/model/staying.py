@@ -27,15 +27,18 @@ def staying_first(snapshot: Snapshot, network: Network) -> tuple[NodeState, ...]
     """The admitted nodes, so that the first few serve and stand apart, however few they are; else by their numbers.
 
     Only the numbers count where nodes have volumes or know each other. In a pool that scales by itself they are not
-    spread: only empty machines go, and each that a peak has brought would keep a node.
+    spread: only empty machines go, and each that a peak has brought would keep a node. While an update is undecided its
+    nodes come late, or they would get a larger share of the requests.
     """
     nodes = snapshot.admitted(network.key)
     if network.stateful or network.peers or snapshot.inventory is None:
         return nodes
     hosts, kinds = snapshot.inventory.hosts, defaultdict(list)
+    rollout = snapshot.rollout(network.key)
     for node in nodes:
         down = node.host in snapshot.lost or node.host not in hosts or snapshot.sick(node) is not None
-        kinds[down, not node.weight, node.host not in snapshot.present, snapshot.leaves(node.host)].append(node)
+        silent, doubted = node.host not in snapshot.present, rollout.undecided and node.revision != rollout.safe
+        kinds[down, not node.weight, silent, doubted, snapshot.leaves(node.host)].append(node)
     pools = {snapshot.machines[node.host].pool for node in nodes if node.host in snapshot.machines}
     elastic = any(pool.scale is not None for name, pool in snapshot.inventory.pools.items() if name in pools)
     groups = (kinds[kind] if kind[0] or elastic else _in_turn(kinds[kind], hosts) for kind in sorted(kinds))

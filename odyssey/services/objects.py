@@ -256,8 +256,9 @@ class Node(ServiceClass):
         if not names:
             count = self.count or 1
             _in_scale(network, wanted - count, count, f"{_NODE}.count")
-            revision = snapshot.rollout(network.key).wanted  # those that would go anyway go first
-            last = sorted(staying_first(snapshot, network), key=lambda node: node.revision != revision)
+            rollout, last = snapshot.rollout(network.key), [*staying_first(snapshot, network)]
+            if not rollout.undecided:  # those that would go anyway go first
+                last.sort(key=lambda node: node.revision != rollout.wanted)
             gone = tuple(node.name for node in last[-count:])
             if network.own_paths and not network.clustered:
                 gone = tuple(ranked(snapshot, snapshot.networks[network.key], admitted + away)[-count:])

@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 
+from odyssey.deciding.canary import Answers
+from odyssey.model.revisions import CANARY, PAUSED
 from odyssey.planning.goals import CountGoal
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning.wishes import apply_platform, remove_nodes, scale_network
@@ -66,3 +68,46 @@ def test_nor_in_place_of_one_whose_host_is_silent_and_not_lost_yet(shrink: Shrin
     world.state = replace(world.state, present=world.state.present - {"h1"})
     shrink(world)
     assert left(world) == {2: "h2", 3: "h3"}
+
+
+def on_trial(canaries: int, count: int = 4, **update: Any) -> Cluster:
+    """An update whose first nodes are watched; they have hosts to themselves."""
+    world = running(platform({"app": network(1, count=count)}), absent=("h1", "h2"))
+    world.state = replace(world.state, present=world.state.present | {"h1", "h2"})
+    update |= {"canary": {"nodes": canaries}, "onFailure": "pause", "soak": 0}
+    world.wish(apply_platform(platform({"app": network(1, count=count, environment={"A": "b"}, update=update)})))
+    (cluster := Cluster(world)).go(12)
+    assert world.state.rollout("shop/app").state == CANARY
+    return cluster
+
+
+def serving(cluster: Cluster) -> list[int]:
+    return sorted(node.revision for node in cluster.world.state.admitted("shop/app"))
+
+
+@pytest.mark.parametrize("shrink", [*COMMANDS[:2], lambda world: world.reach(CountGoal("shop", "app", 4, 2, "idle"))])
+def test_a_canary_that_has_failed_goes_first(shrink: Shrink) -> None:
+    cluster = on_trial(1)
+    cluster.answers = {1: Answers(500, 0), 2: Answers(50, 25)}
+    cluster.go(2)
+    assert cluster.world.state.rollout("shop/app").state == PAUSED
+    shrink(cluster.world)
+    cluster.go(5)
+    assert serving(cluster) == [1, 1]
+
+
+@pytest.mark.parametrize("canaries", [1, 2])
+@pytest.mark.parametrize("wish", [scale_network("shop", "app", 1), remove_nodes("shop", "app", 3)])
+def test_a_canary_is_not_left_alone_before_it_is_judged(canaries: int, wish: Any) -> None:
+    cluster = on_trial(canaries)
+    cluster.world.wish(wish)
+    cluster.go(8)
+    assert serving(cluster) == [1, 2]
+    cluster.answers = {1: Answers(500, 0), 2: Answers(500, 0)}
+    cluster.settle()
+    assert serving(cluster) == [2]
+
+
+@pytest.mark.parametrize(("update", "revisions"), [({}, [1, 2]), ({"maxUnavailable": 1}, [2])])
+def test_an_only_node_stays_beside_its_canary_unless_it_may_go_first(update: Any, revisions: list[int]) -> None:
+    assert serving(on_trial(1, count=1, **update)) == revisions
