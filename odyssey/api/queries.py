@@ -317,8 +317,8 @@ def _declared(host: Host | None) -> Answer:
 def _node(node: Mapping[str, Any], observation: Mapping[str, Any] | None) -> Answer:
     seen = (observation or {}).get("nodes", {}).get(node["node"], {})
     absent = "unknown" if observation is None else "absent"
-    weight = node.get("weight", WEIGHT)
-    return {**node, "weight": weight, "state": seen.get("state", absent), "healthy": seen.get("healthy")}
+    implied = {"weight": node.get("weight", WEIGHT), "revision": node.get("revision", 1)}
+    return {**node, **implied, "state": seen.get("state", absent), "healthy": seen.get("healthy")}
 
 
 def _page(documents: Mapping[str, Any], after: str) -> Answer:

@@ -82,6 +82,7 @@ async def test_scale_add_and_remove(shop: Desk) -> None:
 
     await shop.run("node", "add", "app")
     assert len(admitted(await shop.json("node", "ls", "app"))) == 3
+    assert {node["revision"] for node in (await shop.json("node", "ls", "app"))["nodes"]} == {1}
     await shop.run("network", "scale", "shop/app", "5")
     nodes = admitted(await shop.json("node", "ls", "shop/app"))
     assert len(nodes) == 5

@@ -26,6 +26,7 @@ NODE_COLUMNS = (
     Column("STATE", "state", spare=3),
     Column("HEALTHY", "healthy", spare=1),
     Column("IMAGE", "image", spare=7),
+    Column("REVISION", "revision", right=True, spare=8),
 )
 
 

@@ -62,7 +62,7 @@ def test_a_terminal_of_80_columns_splits_no_cell(daemon: FakeDaemon, group: str)
 def test_every_column_is_there_in_a_pipe_and_when_asked_for(ctl: Ctl, daemon: FakeDaemon) -> None:
     daemon.answers.update(LONG)
     piped = ctl("node", "ls").stdout
-    assert [len(re.split(" {2,}", line)) for line in piped.splitlines()] == [10] * 4
+    assert [len(re.split(" {2,}", line)) for line in piped.splitlines()] == [11] * 4
     _, wide = on_terminal(daemon, "node", "ls", "-o", "wide", COLUMNS="80", NO_COLOR="1")
     assert wide.splitlines() == piped.splitlines()
 
