@@ -336,6 +336,7 @@ def _member(outlook: Outlook, node: NodeState, network: Network) -> Member:
         proven=well and outlook.served(node) >= network.update.soak and not ends_on_trial(outlook, network, node),
         stranded=unmanaged and node.phase == STANDBY and not network.stateful,  # another one would lack its data
         needed=judged.needed, own=keeps_its_own(outlook, node),
+        displaced=kind is Kind.LEAVE and not network.stateful and outlook.state.leaves(node.host),
     )  # fmt: skip
 
 

@@ -28,7 +28,7 @@ class Member:
     `presumed` to serve leaves before those that are seen to. One that is `needed` by a user that knows no newer ones
     is the last to be too many, and a successor that it has already stays beside it. One that has its `own`
     revision, because that has run on its data, is as good as one of any other. Of too many that are alike in all
-    this, that of the highest `rank` goes.
+    this, that of the highest `rank` goes. One that is `displaced` has to leave its host, and waits for no update.
     """
 
     name: str
@@ -43,6 +43,7 @@ class Member:
     needed: bool = False
     own: bool = False
     rank: int = 0
+    displaced: bool = False
 
     def fits(self, revision: int) -> bool:
         """Whether it fulfils the wish for a node of a revision."""
@@ -136,10 +137,11 @@ def _wishes(live: Iterable[Member], admitted: Sequence[Member], kept: int, terms
     # Those that stand by or are coming are what the wishes are fulfilled with, unless they cannot stay.
     used = (member for member in live if member.phase == ADMITTED or member.verdict is Kind.LEAVE)
     fresh = sum(member.revision == terms.wanted for member in used)
+    staying = sum(not member.displaced for member in admitted)
     wishes: list[int] = []
     for number in range(terms.count - kept):
         new = number < terms.ahead or (not terms.paused and (terms.canary is None or fresh < terms.canary))
-        if not new and len(admitted) + number >= terms.count:
+        if not new and staying + number >= terms.count:
             break  # an old one only where one is missing
         wishes.append(terms.wanted if new else terms.safe)
         fresh += new
@@ -176,7 +178,7 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     """The nodes without which enough others serve, those first that do not."""
     serving = {member for member in admitted if member.serves and (member.proven or member.verdict is Kind.LEAVE)}
     room = len(serving) - (terms.count - terms.unavailable)
-    old = {member for member in leave if member.revision != terms.wanted}
+    old = {member for member in leave if member.revision != terms.wanted and not member.displaced}
     if len(leave) == len(old) <= terms.spared:  # none of them goes, so new ones that are too many need not wait
         leave = ()
     names: list[str] = []

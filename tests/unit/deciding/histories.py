@@ -102,7 +102,8 @@ class History:
         elif node.host in self.emptied or not (fits or terms.paused):
             verdict = Kind.LEAVE
         well = verdict is not Kind.GONE and node.phase != COMING
-        return _member(node.name, node.revision, node.phase, verdict, True, well, well and node.age >= self.soak)
+        proven, displaced = well and node.age >= self.soak, verdict is Kind.LEAVE and node.host in self.emptied
+        return _member(node.name, node.revision, node.phase, verdict, True, well, proven, displaced=displaced)
 
     def _check(self, members: Sequence[Member], step: Move) -> None:
         """What is promised of every step."""

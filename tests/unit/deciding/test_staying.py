@@ -9,7 +9,7 @@ import pytest
 
 from odyssey.deciding.canary import Answers
 from odyssey.model.revisions import CANARY, PAUSED
-from odyssey.planning.goals import CountGoal
+from odyssey.planning.goals import CountGoal, HostGoal
 from tests.unit.deciding.cluster import Cluster
 from tests.unit.planning.wishes import apply_platform, remove_nodes, scale_network
 from tests.unit.planning.worlds import World, inventory, network, platform, running
@@ -111,3 +111,20 @@ def test_a_canary_is_not_left_alone_before_it_is_judged(canaries: int, wish: Any
 @pytest.mark.parametrize(("update", "revisions"), [({}, [1, 2]), ({"maxUnavailable": 1}, [2])])
 def test_an_only_node_stays_beside_its_canary_unless_it_may_go_first(update: Any, revisions: list[int]) -> None:
     assert serving(on_trial(1, count=1, **update)) == revisions
+
+
+def cut_off(world: World) -> None:
+    world.state = replace(world.state, cut={"h3": "no carrier"})
+
+
+@pytest.mark.parametrize("state", [CANARY, PAUSED])
+@pytest.mark.parametrize("trouble", [cut_off, lambda world: world.reach(HostGoal("h3", "draining"))])
+def test_old_nodes_leave_their_host_while_an_update_is_undecided(state: str, trouble: Shrink) -> None:
+    cluster = on_trial(1)
+    cluster.answers = {2: Answers(50, 25 if state == PAUSED else 0)}
+    cluster.go(2)
+    trouble(cluster.world)
+    cluster.go(20)
+    assert "h3" not in left(cluster.world).values()
+    assert (serving(cluster), cluster.world.state.rollout("shop/app").state) == ([1, 1, 1, 2], state)
+    assert trouble is cut_off or (cluster.least, cluster.most) == (4, 5)
