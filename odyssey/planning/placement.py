@@ -18,7 +18,7 @@ from odyssey.model.inventory import Host, Resources
 from odyssey.model.ipam import AddressPool
 from odyssey.model.keeping import kept_site, site_name, site_text, together
 from odyssey.model.machines import Machine, Shape
-from odyssey.model.naming import node_document
+from odyssey.model.naming import node_document, node_ordinal
 from odyssey.model.platform import Network
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import DRAINING, STANDBY, NodeState
@@ -391,23 +391,27 @@ class Allocator:
             return closed
         if not room.host.matches(network.labels):
             return "labels do not match"
-        unfit = self._unfit(name, network, image)
-        # Those who have no other host either do not give way: two could wait for each other.
-        return unfit or self._crowded(room, network) or (None if home or shared else self._kept(room, network))
+        return self._unfit(name, network, image) or self._crowded(room, network) or self._kept(room, network, node)
 
     def _crowded(self, room: Room, network: Network) -> str | None:
         return room.lacks(network) or self._separation.objection(room.host.name, network, room.networks)
 
-    def _kept(self, room: Room, network: Network) -> str | None:
-        """Whom a node here would keep from its volume, for good: no node is moved to make way for another."""
-        if not (awaited := self._awaited.get(room.host.name)):
+    def _kept(self, room: Room, network: Network, node: str) -> str | None:
+        """Whom a node here would keep from its volume, for good: no node is moved to make way for another.
+
+        Those who are awaited themselves do not give way, nor their tasks: two could wait for each other.
+        """
+        if not (awaited := self._awaited.get(room.host.name)) or node in awaited:
+            return None
+        is_task = node_ordinal(network.platform, network.name, node) is None
+        if is_task and any(other.key == network.key for other in awaited.values()):
             return None
         trial = replace(room, networks=Counter())
-        for node, other in awaited.items():
-            if other.key != network.key and trial.fits(other):  # it may wait for a task of its own network
+        for name, other in awaited.items():
+            if trial.fits(other):
                 trial.take(other.key, other)
                 if self._crowded(trial, network):
-                    return f"keeps a place for {self._snapshot.told(other.platform, node)}, whose volume is there"
+                    return f"keeps a place for {self._snapshot.told(other.platform, name)}, whose volume is there"
         return None
 
     def _cause(self, network: Network, image: Image, reasons: Mapping[str, str]) -> Cause:
