@@ -56,7 +56,12 @@ def named(outlook: Outlook, network: Network, counts: Mapping[int, int]) -> list
         others = [name for name in names if name not in updated]
         updated.update(others[: max(0, new)] if rollout.safe in counts else others)
         own = ((name, rollout.wanted if name in updated else own_revision(state, key, name, failed)) for name in names)
-        return [(name, revision) for name, revision in own if may_start(outlook, key, revision)]
+        starts = [(name, revision) for name, revision in own if may_start(outlook, key, revision)]
+        back = state.networks[key].returning
+        if network.written_shares and any(name in back and revision == rollout.wanted for name, revision in starts):
+            # With that start the old revision may leave the shared volume: the next look tells what further nodes get.
+            return [(name, revision) for name, revision in starts if name in back or revision == rollout.wanted]
+        return starts
     due = (one for one in sorted(counts, reverse=True) if may_start(outlook, key, one) for _ in range(counts[one]))
     return list(zip(names, due, strict=False))
 

@@ -127,4 +127,16 @@ def ran_after(now: Snapshot, after: Snapshot, state: NetworkState) -> dict[str, 
     names.difference_update(node.name for node in after.admitted(state.key))
     ended = {node.name: node.revision for node in now.nodes_of(state.key) if node.name not in after.nodes}
     names.difference_update(name for name, number in ended.items() if number == rollout.safe)
-    return {name: number for name, number in {**state.ran, **ended}.items() if name in names}
+    return {name: number for name, number in {**state.ran, **ended, **_rejoined(now, state)}.items() if name in names}
+
+
+def _rejoined(now: Snapshot, state: NetworkState) -> dict[str, int]:
+    """Nodes that are awaited again, and whose revision has left their shared volume meanwhile: each with a later one.
+
+    From now on they count among those that have that volume, and would return with their own.
+    """
+    again = state.returning.keys() - now.networks[state.key].returning.keys()
+    if (rollout := now.rollout(state.key)).wanted == rollout.safe:
+        return {}
+    coming = {name: own_revision(now, state.key, name) for name in sorted(again)}
+    return {name: number for name, number in coming.items() if number != _last(now, state.key, name, ())}
