@@ -307,7 +307,7 @@ class Builder:
             *gathered(self._before, self.now), *crowded_members(self._before, self.now, self.left_out),
             *family_notes(self._before, self.now), *user_notes(self._before, self.now),
             *older_image_notes(self._before, self.now),
-            *not_renewed(self._before, self.now, self.counts if self.options.new_volumes else ()),
+            *not_renewed(self._before, self.counts if self.options.new_volumes else ()),
         )  # fmt: skip
         steps = (*((FetchStep(tuple(self._fetches)),) if self._fetches else ()), *self._steps)
         return Plan(self._before.index, steps, changes, frozenset(locks) | reserved, notes, tuple(self.afterwards))

@@ -79,8 +79,7 @@ def to_replace(builder: Builder, platform: Platform) -> frozenset[str]:
     now, back = builder.now, builder.revisions
     tried = (one.key for one in platform.networks.values() if one.key in back and _is_tried(now, one))
     going = (key for key in tried if now.rollout(key).active or now.rollout(key).wanted != back[key])
-    # Only a call can give a node a new volume, so that one starts it by itself.
-    midway = (one.key for one in platform.networks.values() if not builder.options.new_volumes and _midway(now, one))
+    midway = (one.key for one in platform.networks.values() if _midway(now, one))
     return replaced(now, platform).union(midway).difference(back).union(going)
 
 

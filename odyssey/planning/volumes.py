@@ -72,15 +72,16 @@ def is_moving(locks: Collection[str], host: str, name: str) -> bool:
     return {one for one in hosts if f"volume/{one}/{name}" in locks} > {host}
 
 
-def is_original(snapshot: Snapshot, host: str, volume: Volume) -> bool:
+def is_original(snapshot: Snapshot, host: str, volume: Volume, *, lasting: bool = False) -> bool:
     """Whether the volume is neither a copy, nor known to be what a task or a node without `volumes` has left.
 
     Whether anything wants it does not count: that is what a restore or a wrong document gets wrong.
+    It is `lasting` if its agent has noted that a document named it.
     """
     if volume.unfinished or is_old(snapshot, host, volume):
         return False
     network = snapshot.network(volume.network or "")
-    if network is None or volume.node in snapshot.homes().get(network.key, {}):
+    if lasting or network is None or volume.node in snapshot.homes().get(network.key, {}):
         return True
     return bool(network.own_paths and node_ordinal(network.platform, network.name, volume.node))
 
@@ -143,6 +144,15 @@ def find_home(network: Network, node: str, snapshot: Snapshot, *, may_be_new: bo
     part = ("stateful", "volume") if network.first_path is not None else ("volumes",)
     found = f"{listed(names)} {reason.text}"
     raise PlanRefused(lack(reason.cause, network_path(network.name, *part), found, expected, why=""))
+
+
+def is_out_of_reach(network: Network, node: str, snapshot: Snapshot) -> bool:
+    """Whether a node can start only with a new volume, of its own or shared."""
+    try:
+        find_home(network, node, snapshot, may_be_new=False)
+    except PlanRefused:
+        return True
+    return any(locate(one.key, one.node, [one.volume], snapshot)[1] for one in network.shares.values())
 
 
 def lost(snapshot: Snapshot, host: str | None, names: Iterable[str]) -> list[str]:
@@ -291,7 +301,7 @@ def _held_up(before: Snapshot, after: Snapshot) -> Iterator[str]:
             )
 
 
-def not_renewed(now: Snapshot, after: Snapshot, keys: Iterable[str]) -> Iterator[str]:
+def not_renewed(now: Snapshot, keys: Iterable[str]) -> Iterator[str]:
     """Why --new-volume does nothing for nodes of these networks whose volumes are out of reach: they do not start."""
     for key in sorted(now.networks.keys() & keys):
         state = now.networks[key]
@@ -304,11 +314,6 @@ def not_renewed(now: Snapshot, after: Snapshot, keys: Iterable[str]) -> Iterator
             elif name in now.nodes and lost(now, host, made(now, now.nodes[name]).values()):
                 way = f"odysseyctl node rm {name}, then odysseyctl node add {key} --name {name} --new-volume"
                 yield f"{name} gets no new volume while it is admitted: {way}"
-        if after.rollout(key).moving and (network := now.network(key)) is not None and network.own_paths:
-            for name in sorted(after.networks[key].returning.keys() - hosts.keys()):
-                if locate(key, name, network.volumes(name).values(), now)[1] is not None:
-                    way = f"odysseyctl network scale {key} {after.networks[key].count} --new-volume"
-                    yield f"{name} gets no new volume from an update: {way}"
 
 
 def _away(before: Snapshot, after: Snapshot) -> Iterator[str]:

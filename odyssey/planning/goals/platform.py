@@ -12,7 +12,7 @@ from typing import Any
 from odyssey.model.container_rules import container_faults
 from odyssey.model.faults import by_path, fault, network_path
 from odyssey.model.namesakes import remembered
-from odyssey.model.naming import network_document, platform_document, wanted_document
+from odyssey.model.naming import network_document, node_name, platform_document, wanted_document
 from odyssey.model.platform import Network, Platform
 from odyssey.model.reference_rules import users_elsewhere
 from odyssey.model.references import registry_of
@@ -36,6 +36,7 @@ from odyssey.planning.sharing import require_near, require_no_heir
 from odyssey.planning.steps import Change, Fetch, PlanRefused, WatchStep
 from odyssey.planning.targets import Lineup, Target, beyond, lineup, newcomers, to_count, to_lineup
 from odyssey.planning.touched import ahead
+from odyssey.planning.volumes import is_out_of_reach
 from schemas import Fault
 
 
@@ -80,10 +81,11 @@ class ApplyGoal(Goal):
         own = self._left_to_odysseyd(builder, wanted, aside)
 
         def target(network: Network) -> Target:
-            if network.key in own or (network.key in rolling and _left_to_update(builder, network)):
+            dropped = rolling and network.name not in wanted.networks  # perhaps because it does not start
+            if network.key in own or dropped:
                 return Target(network, builder.counts[network.key])
-            if rolling and network.name not in wanted.networks:  # it may be dropped because it does not start
-                return Target(network, builder.counts[network.key])
+            if network.key in rolling and _left_to_update(builder, network):
+                return Target(network, builder.counts[network.key], start=tuple(_renewed(builder, network)))
             return _target(builder, network)
 
         moves = _loses(builder, before, wanted)  # what opens is a transaction of its own, so users are told first
@@ -318,6 +320,14 @@ def _left_to_update(builder: Builder, network: Network) -> bool:
     """Whether the orchestrator sees to the count: it starts what is missing, from what is wanted now."""
     shrinks = network.own_paths and len(builder.now.admitted(network.key)) > builder.counts[network.key]
     return not shrinks and builder.now.rollout(network.key).state != PAUSED
+
+
+def _renewed(builder: Builder, network: Network) -> Iterator[int]:
+    """The ordinals of the nodes that get a new volume. Only a call may give one, so no update would start them."""
+    for ordinal in _target(builder, network).start if builder.options.new_volumes else ():
+        name = node_name(network.platform, network.name, ordinal)
+        if is_out_of_reach(builder.made(network.key, name), name, builder.now):
+            yield ordinal
 
 
 def _watch(builder: Builder, start: Snapshot, keys: Iterable[str]) -> None:
