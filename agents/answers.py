@@ -179,8 +179,8 @@ class Answers:
         """Tell of each volume whose it is, its size in bytes, and who has it or when a node had it last."""
         users, sizes = await self._driver.volume_users(), await self._driver.volume_sizes()
         return {
-            name: {**asdict(facts), "size": sizes.get(name), "user": users.get(name), "used": self._uses.last.get(name)}
-            for name, facts in (await self._driver.volumes()).items()
+            name: {**asdict(one), "size": sizes.get(name), "user": users.get(name), **self._uses.told(name, one.node)}
+            for name, one in (await self._driver.volumes()).items()
         }
 
     async def _metrics(self, names: Sequence[str]) -> Json:

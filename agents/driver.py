@@ -88,7 +88,7 @@ class VolumeFacts:
 
     The network (``shop/app``) is None where nobody can be sure, and the path where nobody noted it. `host` is what this
     host was called when the volume was made. `unfinished` is a copy from another host that has not taken its place.
-    `source` is the host from which a move has copied it, and `copied` when that began (RFC 3339, in UTC).
+    `source` is the host from which a move has copied it.
     """
 
     node: str
@@ -97,7 +97,6 @@ class VolumeFacts:
     host: str | None = None
     unfinished: bool = False
     source: str | None = None
-    copied: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,7 +39,6 @@ from schemas import SchemaError
 Json = Mapping[str, Any]
 NAME_WAIT = 10.0  # seconds that a node waits until an aborted transaction has let go of its name
 PREFER_KEY = "agent/prefer"  # state document: the NICs that nodes leave alone
-LEFT_PREFIX = "left/"  # state documents: where the volumes of a node have moved, for a restored store
 LOG_LINES = 20  # of a node that does not start, in the refusal
 
 _log = logging.getLogger(__name__)
@@ -60,8 +59,15 @@ class AgentParticipant(Participant):
     """The participant of one host."""
 
     def __init__(
-        self, driver: HostDriver, host: str, publish: Publish, vault: Vault, limits: AgentLimits | None = None,
-        images: Images | None = None, copies: Copies | None = None, sources: Sequence[MetricSource] = (),
+        self,
+        driver: HostDriver,
+        host: str,
+        publish: Publish,
+        vault: Vault,
+        limits: AgentLimits | None = None,
+        images: Images | None = None,
+        copies: Copies | None = None,
+        sources: Sequence[MetricSource] = (),
         endpoints: EndpointLimits | None = None,
     ) -> None:
         self._driver = driver
@@ -273,8 +279,9 @@ class AgentParticipant(Participant):
             *(self._admit_node(name, specs.get(name), operation, tx) for name in sorted(operation.admit))
         )
         if operation.left is not None:
-            done = [*done, _Done({LEFT_PREFIX + operation.left["node"]: operation.left})]
-        return _effect([*done, _Done(self._uses.note({one: whose.get(one) for one in operation.adopt}, tx.seq))])
+            done = [*done, _Done(self._uses.left(operation.left))]
+        adopted = self._uses.note({one: whose.get(one) for one in operation.adopt}, tx.seq, lasting=operation.adopt)
+        return _effect([*done, _Done(adopted)])
 
     async def _admit_node(self, name: str, spec: NodeSpec | None, operation: Operation, tx: Transaction) -> _Done:
         async with self._table.locked(name):

@@ -20,7 +20,6 @@ from agents.spec import NodeSpec, Volume
 CLUSTER, HOST, NODE, TX, ROLE = ("odyssey.cluster", "odyssey.host", "odyssey.node", "odyssey.tx", "odyssey.role")
 IMAGE, NETWORK, PATH = "odyssey.image", "odyssey.network", "odyssey.path"
 COPIED = "odyssey.copied"  # of a volume: the host from which it came
-COPIED_AT = "odyssey.copied-at"  # and when that began
 POOL, SANDBOX, WORKLOAD, VOLUME, RSYNC, SEARCH = "pool", "sandbox", "workload", "volume", "rsync", "search"
 RESTART_COMMITTED = "unless-stopped"
 

@@ -13,11 +13,10 @@ import shutil
 import socket
 import time
 from collections.abc import Mapping
-from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from agents.docker.containers import COPIED, COPIED_AT, NETWORK, PATH, RSYNC, UNPRUNED, VOLUME, Owner
+from agents.docker.containers import COPIED, NETWORK, PATH, RSYNC, UNPRUNED, VOLUME, Owner
 from agents.docker.engine import DockerEngine, DockerError
 from agents.docker.errors import for_people
 from agents.docker.rsync import PROGRAM, Rsync
@@ -134,7 +133,6 @@ class Copies:
         """The folder of the volume that gets the data: a new one, or what an earlier copy left."""
         name, network = params["volume"], params["network"]
         labels = {**self._owner.labels(VOLUME, params["node"]), NETWORK: network, COPIED: params["source"]["host"]}
-        labels[COPIED_AT] = datetime.now(UTC).isoformat(timespec="seconds")
         labels |= {PATH: params["path"]} if params["path"] else {}
         if await self._engine.volume(name) is None:
             await self._volumes.erase(name)  # the note of one that somebody removed with Docker

@@ -17,7 +17,6 @@ from typing import Any
 from agents.docker.containers import (
     CLUSTER,
     COPIED,
-    COPIED_AT,
     HOST,
     NETWORK,
     NODE,
@@ -97,9 +96,7 @@ def volume_facts(volume: Mapping[str, Any], note: str | None, cluster: str) -> V
     # Agents of earlier versions did not label the network.
     network = labels.get(NETWORK) or note or only_network(node)
     unfinished = COPIED in labels and note is None
-    return VolumeFacts(
-        node, network, labels.get(PATH), labels.get(HOST), unfinished, labels.get(COPIED), labels.get(COPIED_AT)
-    )
+    return VolumeFacts(node, network, labels.get(PATH), labels.get(HOST), unfinished, labels.get(COPIED))
 
 
 def _may_be_of(node: str, network: str) -> bool:

@@ -3,8 +3,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
 from odyssey.api.method import Answer, Asked, answers
 from odyssey.model.holdings import Holdings, parse_volumes
+from odyssey.model.snapshot import Snapshot
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.orchestrator.rivals import Rivals
@@ -33,7 +37,8 @@ class Volumes:
         `unfinished` is what a move has copied so far, `old` one whose node has its data on another host, and `awaited`
         one to which its node will come back. A `rival` is an old one that may be the real one, after a restore.
         An `original` may be the only copy of data that was meant to last. The platform of an `orphan` has gone.
-        `moving`: a move copies from or to it. `source` is the host from which one has copied it, `copied` when.
+        `moving`: a move copies from or to it. `source` is the host from which one has copied it, `movedTo` that
+        to which one has taken all that it holds.
         """
         locks = self._locks.taken()  # hosts may tell of a move that ends while they are asked
         answers = await each(
@@ -43,18 +48,25 @@ class Volumes:
         holdings = {host: Holdings(volumes=parse_volumes(answer)) for host, answer in told.items()}
         snapshot = self._view.snapshot(holdings, self._questions.present(), {})
         locks |= self._locks.taken()
-        found = []
-        for (host, name), volume in sorted(known_volumes(snapshot).items()):
-            platform, _, network = (volume.network or "").partition("/")
-            if asked.params.get("platform") in (None, platform):
-                seen = told.get(host, {}).get(name, {})
-                found.append({
-                    "volume": name, "host": host, "node": volume.node, "platform": platform or None,
-                    "network": network or None, "path": volume.path, "connected": host in told,
-                    "unfinished": volume.unfinished, "old": is_old(snapshot, host, volume),
-                    "awaited": is_awaited(snapshot, host, volume), "original": is_original(snapshot, host, volume),
-                    "orphan": bool(platform) and platform not in snapshot.platforms,
-                    "rival": self._rivals.other_host(host, name) is not None, "moving": is_moving(locks, host, name),
-                    **{key: seen.get(key) for key in ("size", "user", "used", "source", "copied")},
-                })  # fmt: skip
+        found = [
+            {**one, "rival": self._rivals.other_host(one["host"], one["volume"]) is not None}
+            for one in described(snapshot, told, locks)
+            if asked.params.get("platform") in (None, one["platform"])
+        ]
         return {"volumes": found}
+
+
+def described(snapshot: Snapshot, told: Mapping[str, Any], locks: Collection[str]) -> Iterator[dict[str, Any]]:
+    """Each volume as `volume.list` has it, but for `rival`. `told` are the answers of the hosts."""
+    for (host, name), volume in sorted(known_volumes(snapshot).items()):
+        platform, _, network = (volume.network or "").partition("/")
+        seen = told.get(host, {}).get(name, {})
+        yield {
+            "volume": name, "host": host, "node": volume.node, "platform": platform or None,
+            "network": network or None, "path": volume.path, "connected": host in told,
+            "unfinished": volume.unfinished, "old": is_old(snapshot, host, volume),
+            "awaited": is_awaited(snapshot, host, volume), "moving": is_moving(locks, host, name),
+            "original": is_original(snapshot, host, volume, lasting=bool(seen.get("lasting"))),
+            "orphan": bool(platform) and platform not in snapshot.platforms,
+            **{key: seen.get(key) for key in ("size", "user", "used", "source", "movedTo")},
+        }  # fmt: skip

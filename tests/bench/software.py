@@ -104,7 +104,7 @@ class Bench:
             by_hand = await asyncio.to_thread(_timed, f"rsync --archive {folder}/ {copy} && sync -f {copy}")
         node = {"name": NODE, "host": target}
         times = await self._call("moveVolume", {"platform": "large", "Network": {"name": "db", "Node": node}})
-        await self._world.ctl("volume", "rm", "--unused", "--yes", "--platform", "large")
+        await self._world.ctl("volume", "rm", f"{volume['host']}/{volume['volume']}", "--yes")
         return times[1] - times[0], times[-1] - times[1], by_hand
 
     async def run(self) -> dict[tuple[str, str, str], Pairs]:

@@ -125,7 +125,7 @@ async def test_the_last_copy_is_the_same_in_all_that_a_program_can_see(hosts: tu
     assert picture(new.folder) == picture(old.folder) and not (await new.volumes.all())[DATA].unfinished
     assert (new.folder / "holes").stat().st_blocks < 100
     facts = (await new.volumes.all())[DATA]
-    assert facts.source == "h1" and facts.copied
+    assert facts.source == "h1"
 
 
 async def test_a_volume_goes_only_to_the_host_that_was_named_and_only_once(hosts: tuple[Host, Host]) -> None:

@@ -63,7 +63,7 @@ async def test_all_volumes_are_listed_also_of_platforms_that_have_gone(orchestra
         "volume": DATA, "host": "h1", "node": "shop-db-1", "platform": "shop", "network": "db", "path": "/data",
         "connected": True, "size": 4096, "user": None, "used": "2026-12-17T12:00:00+00:00",
         "unfinished": False, "old": False, "awaited": False, "rival": False, "moving": False,
-        "original": True, "orphan": False, "source": None, "copied": None,
+        "original": True, "orphan": False, "source": None, "movedTo": None,
     }  # fmt: skip
     assert [item["orphan"] for item in found[1:]] == [True, False]
     await orchestra.leave("h1")

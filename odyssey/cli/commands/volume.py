@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import click
@@ -71,7 +71,7 @@ def rm(
         raise click.UsageError("--orphans goes with --unused")
     chosen = CallOptions(**options)
     known = app.ask("volume.list", {"platform": platform})["volumes"]
-    wanted = _unused(app, known, orphans) if unused else [_find(known, name) for name in dict.fromkeys(names)]
+    wanted = needless(known, orphans, app.out.note) if unused else [_find(known, name) for name in dict.fromkeys(names)]
     if not wanted:
         app.out.note("there is no unused volume to remove")
         return
@@ -123,7 +123,7 @@ def _full(item: Mapping[str, Any]) -> str:
     return f"{item['host']}/{item['volume']}"
 
 
-def _unused(app: App, known: Sequence[Mapping[str, Any]], orphans: bool) -> list[str]:
+def needless(known: Sequence[Mapping[str, Any]], orphans: bool, note: Callable[[str], object]) -> list[str]:
     """Full names. What may be all that is left of some data is among them only with `orphans`, if it is one."""
     there = [item for item in known if item["connected"]]
     lineage, found = _lineage(there), []
@@ -132,9 +132,9 @@ def _unused(app: App, known: Sequence[Mapping[str, Any]], orphans: bool) -> list
         if why is None or (orphans and item.get("orphan")):
             found.append(_full(item))
         else:
-            app.out.note(f"{_full(item)} stays unless you name it: {why}")
+            note(f"{_full(item)} stays unless you name it: {why}")
     for gone in sorted({item["platform"] for item in there if item.get("orphan") and not orphans}):
-        app.out.note(f"{gone} was removed, or a restore forgot it; with --orphans --platform {gone} all its data goes")
+        note(f"{gone} was removed, or a restore forgot it; with --orphans --platform {gone} all its data goes")
     return found
 
 
@@ -147,8 +147,8 @@ def _lineage(there: Sequence[Mapping[str, Any]]) -> set[_Copy]:
         if (at := waiting.pop()) in whole and at not in found:
             found.add(at)
             source = (at[0], at[1], whole[at].get("source"))
-            # After a move back, that host has a later copy in the place of the volume from which this one was made.
-            if (whole.get(source, {}).get("copied") or "") <= (whole[at].get("copied") or ""):
+            # A node may have fallen back on that one since, or another volume may have come in its place.
+            if whole.get(source, {}).get("movedTo") == at[2]:
                 waiting.append(source)
     return found
 

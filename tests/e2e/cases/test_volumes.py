@@ -114,6 +114,11 @@ async def test_a_node_moves_with_what_it_wrote_last_and_comes_back_if_it_cannot(
     await world.ctl("volume", "move", NODE, target)
     (after,) = await world.nodes("db", "admitted")
     assert (after["host"], after["address"]) == (target, before["address"])
+
+    async def noted() -> bool:
+        return any(item["movedTo"] for item in (await world.ask("volume.list", {"platform": "vol"}))["volumes"])
+
+    await until(noted, 60, lambda: "the old host has noted the move")
     await world.ctl("volume", "rm", "--unused", "--platform", "vol", "--yes")
     assert run(new, f"cat {BESIDE} {flushed}") == "kept\nyes"
     left = (await world.ask("volume.list", {"platform": "vol"}))["volumes"]

@@ -37,8 +37,11 @@ async def test_the_journal_tells_of_a_volume_that_moved_here_without_a_node() ->
 
 async def test_the_journal_tells_where_volumes_went() -> None:
     stage, move = Stage(FakeDriver()), {"node": "shop-db-1", "network": "shop/db", "to": "h2", "seq": 7}
+    stage.driver.standing_volumes["a"] = VolumeFacts("shop-db-1", "shop/db", unfinished=True)
+    await stage.commit(stage.tx("t0", operation(admit={"nodes": [], "volumes": ["a"]})), "admit")
     await stage.commit(stage.tx("t1", operation(admit={"nodes": [], "left": move})), "admit")
     assert stage.state["left/shop-db-1"] == move
+    assert (await stage.participant.call("volumes", {}, AsyncMock()))["a"]["movedTo"] == "h2"
 
 
 async def test_only_a_command_erases_volumes_and_none_that_is_in_use() -> None:

@@ -95,7 +95,7 @@ def test_what_may_be_the_real_data_is_called_so_and_not_unused(ctl: Ctl, daemon:
 
 @pytest.mark.parametrize("newer", [[], [held("h2", "shop-db-3-data", unfinished=True, user="copy")], [VOLUMES[3]]])
 def test_an_old_copy_is_not_unused_while_it_may_be_the_last(ctl: Ctl, daemon: FakeDaemon, newer: list[Any]) -> None:
-    old = [held("h1", "shop-db-3-data", old=True), held("h2", "shop-db-1-data", old=True)]
+    old = [held("h1", "shop-db-3-data", old=True), held("h2", "shop-db-1-data", old=True, movedTo="h1")]
     daemon.answers["volume.list"] = {"volumes": [*old, VOLUMES[0] | {"source": "h2"}, *newer]}
     assert "h1/shop-db-3-data stays" in ctl("volume", "rm", "--unused", "--yes").stderr
     assert removed(daemon) == {"Volume": {"name": ["h2/shop-db-1-data"]}}
@@ -119,6 +119,7 @@ def test_an_original_is_unused_only_if_its_platform_is_gone_and_orphans_are_aske
         pytest.param({}, {"source": "h1"}, "h2", ["h1/v", "h2/v"], id="moved twice"),
         pytest.param({"source": "h3"}, {"source": "h1"}, "h2", ["h1/v", "h2/v"], id="moved in a circle"),
         pytest.param({}, {"source": "h1"}, None, [], id="moved, then began empty"),
+        pytest.param({}, {"movedTo": None}, "h2", [], id="used after the move, or made by hand"),
         pytest.param({}, {}, "h2", ["h2/v"], id="began empty, then moved"),
         pytest.param({}, {"source": "h3", "unfinished": True}, None, ["h2/v"], id="copied in vain"),
         pytest.param({"connected": False}, {"source": "h1", "unfinished": True}, None, [], id="its source is lost"),
@@ -127,19 +128,18 @@ def test_an_original_is_unused_only_if_its_platform_is_gone_and_orphans_are_aske
 def test_a_copy_is_unused_only_if_its_data_went_into_the_present_volume(
     ctl: Ctl, daemon: FakeDaemon, h1: dict[str, Any], h2: dict[str, Any], source: str | None, going: list[str]
 ) -> None:
-    copies = [held("h1", "v", old=True, **h1), held("h2", "v", old=True, **h2)]
+    copies = [held("h1", "v", old=True, movedTo="h2") | h1, held("h2", "v", old=True, movedTo="h3") | h2]
     daemon.answers["volume.list"] = {"volumes": [VOLUMES[1], *copies, held("h3", "v", original=True, source=source)]}
     ctl("volume", "rm", "--unused", "--yes")
     assert removed(daemon)["Volume"]["name"] == ["h1/shop-db-2-data", *going]
 
 
 @pytest.mark.parametrize(("present", "going"), [("h1", ["h2/v"]), ("h2", [])])
-@pytest.mark.parametrize("first", ["2026-12-17T12:00:00Z", None])
 def test_after_a_move_there_and_back_only_the_earlier_copy_can_be_unused(
-    ctl: Ctl, daemon: FakeDaemon, present: str, going: list[str], first: str | None
+    ctl: Ctl, daemon: FakeDaemon, present: str, going: list[str]
 ) -> None:
     """Each names the other as its source. The node is on h2 again if h1 was given up, and has come back."""
-    both = [held("h2", "v", source="h1", copied=first), held("h1", "v", source="h2", copied="2026-12-18T12:00:00Z")]
+    both = [held("h2", "v", source="h1", movedTo="h1"), held("h1", "v", source="h2")]
     both = [one | {"original" if one["host"] == present else "old": True} for one in both]
     daemon.answers["volume.list"] = {"volumes": [VOLUMES[1], *both]}
     ctl("volume", "rm", "--unused", "--yes")
