@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: AGPL-3.0-or-later
-"""Random histories of a database, and of a network that shares a volume with it, judged by what becomes of the data.
+"""Random histories of a database, and of a network that shares volumes with it, judged by what becomes of the data.
 
 ``python -m tests.unit.deciding.data_histories FIRST END`` tries these seeds, and tells a short story of each fault.
 """
@@ -33,7 +33,7 @@ from odyssey.planning.volumes import is_old, known_volumes
 from odyssey.services import Wish
 from odyssey.settling.members import Member
 from rdmp.participant_table import Entry, Phase
-from tests.unit.deciding.disks import APP, DB, SHARE, home, version, wanted_version
+from tests.unit.deciding.disks import APP, DB, FILES, SHARE, SHARES, home, version, wanted_version
 from tests.unit.deciding.slow_cluster import HOSTS, SlowCluster, mounting
 from tests.unit.deciding.test_mixtures import about
 from tests.unit.planning import wishes
@@ -43,13 +43,14 @@ from tests.unit.planning.worlds import Json, World, inventory, network, opening,
 EVENTS = 16
 ODDS = {
     "apply": 5, "steer": 4, "scale": 3, "name": 2, "lose": 3, "heal": 3, "use": 2, "move": 2, "crash": 1, "room": 1,
-    "restore": 2, "cut": 1, "threshold": 1, "give_up": 1, "renew": 2, "erase": 2, "other": 3,
+    "restore": 2, "cut": 1, "threshold": 1, "give_up": 1, "renew": 2, "erase": 2, "other": 3, "fall_back": 1,
 }  # fmt: skip
 THEMES = (
     (), (), ("apply", "steer", "scale", "name"), ("apply", "scale", "other", "restore"),
-    ("apply", "move", "erase", "restore"),
+    ("apply", "move", "erase", "restore"), ("move", "fall_back", "heal"),
 )  # fmt: skip
 """Events that are frequent in a history: some faults take six of a few kinds in a row."""
+SHARING = ((SHARE,), (SHARE,), (SHARE, FILES))
 
 
 def wanted(state: Snapshot) -> set[str]:
@@ -72,15 +73,23 @@ class DataHistory:
         for trait in ({"tasks": {"migrate": {"command": ["true"]}}}, {"dependsOn": {"base": opening(80)}}):
             self.traits |= trait if dice.random() < 0.25 else {}
         self.kind, self.cpus, disks = dice.choice(("own", "own", "shared", "shared", "both")), 5.0, self.cluster.disks
-        disks.own, disks.shared = self.kind != "shared", self.kind != "own"
+        disks.own, shares = self.kind != "shared", self.kind != "own"
         self.traits |= {"stateful": {"volume": "/data"}} if disks.own else {}
-        self.traits |= {"volumes": {"/media": {"shared": SHARE.name}}} if disks.shared else {}
-        self.keys = [DB, APP] if disks.shared and dice.random() < 0.5 else [DB]
+        self.keys = [DB, APP] if shares and dice.random() < 0.6 else [DB]
+        disks.shared = {
+            key: [replace(one, read_only=dice.random() < 0.25) for one in dice.choice(SHARING)]
+            for key in self.keys if shares
+        }  # fmt: skip
+        self.traits |= {"volumes": self._volumes(DB)} if shares else {}
         self.options = PlanOptions(again=True)
-        self.cluster.story.append(f"seed {seed}: {self.traits}, standby {self.standby}")
+        self.cluster.story.append(f"seed {seed}: {self.traits}, standby {self.standby}, app {self._volumes(APP)}")
         self.cluster.refresh()
         self._apply(dice.randint(1, 3))
         self.backups = [self.cluster.world.state]
+
+    def _volumes(self, key: str) -> Json:
+        shares = self.cluster.disks.shared.get(key, ())
+        return {f"/{one.name}": {"shared": one.name, "readOnly": one.read_only} for one in shares}
 
     def _wish(self, text: str, wish: Wish | Goal) -> None:
         atomic = not self.cluster.calm and self.dice.random() < 0.5
@@ -99,7 +108,7 @@ class DataHistory:
         db["resources"]["cpus"] = cpus
         base = {"base": network(2, image=db["image"])} if "dependsOn" in db else {}
         if APP in self.keys:
-            base["app"] = network(3, count=count and 1, most=3, image=db["image"], volumes=db["volumes"])
+            base["app"] = network(3, count=count and 1, most=3, image=db["image"], volumes=self._volumes(APP))
             base["app"]["resources"]["cpus"] = 0.1
         text = f"apply {db['image']}, {count=}, {cpus=}, {bad=}"
         self._wish(text, wishes.apply_platform(platform({"db": db, **base})))
@@ -126,7 +135,9 @@ class DataHistory:
         """Mostly an old copy, if there is one."""
         known = known_volumes(state := self.cluster.world.state)
         old = [at for at, volume in known.items() if is_old(state, at[0], volume) and self.dice.random() < 0.7]
-        if known:
+        if self.dice.random() < 0.5 and (unused := self.cluster.unused()):
+            self._wish(f"volume rm --unused: {unused}", wishes.remove_volumes(tuple(unused)))
+        elif known:
             name = "/".join(self.dice.choice(sorted(old or known)))
             self._wish(f"volume rm {name}", wishes.remove_volumes((name,)))
 
@@ -167,6 +178,18 @@ class DataHistory:
         if len(self._hosts()) > 1 and (away := sorted(self._hosts() - self.cluster.world.state.present)):
             self._wish(f"host rm {(host := self.dice.choice(away))} --lost", LoseHostGoal(host))
 
+    def fall_back(self) -> None:
+        """On an old copy, as docs/backup.md tells: the host of the present one is given up."""
+        known = known_volumes(state := self.cluster.world.state)
+        old = sorted(one.node for at, one in known.items() if is_old(state, at[0], one) and not one.unfinished)
+        if old:
+            self.cluster.lost[host := home(state, self.dice.choice(old))] = "no power"
+            self.cluster.world.state = replace(state, present=state.present - {host})
+            self.cluster.refresh()
+            self._wish(f"host rm {host} --lost", LoseHostGoal(host))
+            if names := tuple("/".join(at) for at in sorted(known_volumes(self.cluster.world.state)) if at[0] == host):
+                self._wish(f"volume rm {names}", wishes.remove_volumes(names))
+
     def renew(self) -> None:
         self.cluster.story.append("with --new-volume:")
         self.options = replace(self.options, new_volumes=True)
@@ -206,14 +229,16 @@ class DataHistory:
             self._wish(f"move {name} {host}", wishes.move_volume("shop", "db", name, host))
 
     def _apart(self) -> list[str]:
-        """The nodes whose own volumes do not lie with the shared one."""
+        """The nodes whose volumes do not lie with the one that all share."""
         state = self.cluster.world.state
-        return sorted(name for name, at in state.networks[DB].homes.items() if home(state, SHARE.node) not in ("", at))
+        homes = (one for homes in state.homes().values() for one in homes.items())
+        return sorted(name for name, at in homes if home(state, SHARE.node) not in ("", at))
 
     def _gather(self) -> None:
         host = home(self.cluster.world.state, SHARE.node)
         for name in self._apart():
-            self._wish(f"move {name} {host}", wishes.move_volume("shop", "db", name, host))
+            shared = SharedHomeGoal("shop", SHARES[name].name, host) if name in SHARES else None
+            self._wish(f"move {name} {host}", shared or wishes.move_volume("shop", "db", name, host))
 
     def crash(self) -> None:
         self.cluster.story.append("odysseyd starts anew")
@@ -321,6 +346,7 @@ class DataHistory:
             if looks:
                 cluster.go(looks, 5)
             self._imagine()
+            cluster.unused()
             self.backups.append(cluster.world.state)
         cluster.calm = True
         cluster.story.append("nothing more happens")
@@ -374,14 +400,14 @@ class DataHistory:
         self.image += 1
         self.traits["update"] = {}
         count = None
-        if self._apart() and self.cluster.world.state.networks[DB].returning:  # one that does not start moves only so
+        waits = self.cluster.world.state.networks[DB].returning  # one that does not start moves only so
+        if (self._apart() and waits) or FILES.node in self._apart():
             count = self.cluster.world.state.networks[DB].count
-            self.scale("db", [0])
+            for key in self.keys:
+                self.scale(key.removeprefix("shop/"), [0])
             self._gather()
         self.options = replace(self.options, new_volumes=bool(self._removed()))
         self._apply(count)
-        if self._removed():  # the starts of an update do not take that option
-            self.scale("db", [self.cluster.world.state.networks[DB].count])
         self._rest()
         state = self.cluster.world.state
         serving = {node.name: version(node.image) for node in state.admitted(DB)}

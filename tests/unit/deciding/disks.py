@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from odyssey.model.holdings import Volume
@@ -13,11 +13,12 @@ from odyssey.model.snapshot import Snapshot
 from tests.unit.planning.worlds import Json
 
 DB, APP = "shop/db", "shop/app"
-SHARE = Share("shop", "media")
+SHARE, FILES = Share("shop", "media"), Share("shop", "files")
+SHARES = {one.node: one for one in (SHARE, FILES)}
 
 
 def owner(node: str) -> str:
-    return SHARE.key if node == SHARE.node else DB
+    return SHARES[node].key if node in SHARES else DB
 
 
 def home(state: Snapshot, node: str) -> str:
@@ -46,7 +47,10 @@ class Disk:
     healthy: int = 0
     """The image of the last node that was healthy on it."""
     newest: Mapping[str, int] = field(default_factory=dict)
-    """Of the shared one, by network: the latest image that was healthy on it."""
+    """Of a shared one, by network that writes to it: the latest image that was healthy on it."""
+    source: str | None = None
+    holds: frozenset[int] = frozenset()
+    """All writes of clients, also those that somebody has given up."""
 
 
 @dataclass
@@ -60,7 +64,8 @@ class Disks:
     clock: int = 0
     own: bool = True
     """Whether each node has a volume of its own; if not, one is as good as another."""
-    shared: bool = False
+    shared: Mapping[str, Sequence[Share]] = field(default_factory=dict)
+    """By network."""
     set_back: bool = False
     """Whether a store was taken."""
     owed: set[str] = field(default_factory=set)
@@ -78,7 +83,19 @@ class Disks:
 
     def of(self, node: str) -> list[str]:
         """Whose volumes a node has."""
-        return [node] * (self.own and node.startswith("shop-db-")) + [SHARE.node] * self.shared
+        key = "/".join(node.split("-")[:2])
+        return [node] * (self.own and key == DB) + [one.node for one in self.shared.get(key, ())]
+
+    def written(self, key: str) -> list[str]:
+        return [one.node for one in self.shared.get(key, ()) if not one.read_only]
+
+    def spare(self, going: Collection[str], present: Collection[str]) -> None:
+        """Nobody has named these (``h1/shop-db-1-data``), so all their data stays within reach."""
+        gone = {at for at in self.at if f"{at[0]}/{volume_name(at[1])}" in going}
+        for host, node in sorted(gone):
+            others = (self.at[at] for at in self.at.keys() - gone if at[0] in present and at[1] == node)
+            kept = any(self.at[host, node].holds <= one.holds and not one.unfinished for one in others)
+            assert kept or self.at[host, node].unfinished, f"taken for unused: {node} on {host}"
 
     def real(self, node: str) -> set[str]:
         """The hosts that have all that was written to a volume."""
@@ -96,9 +113,10 @@ class Disks:
         node, key, new = spec["node"], f"shop/{spec['network']}", version(spec["image"])
         if new == self.asked.get(key):
             return
-        own, shared = (self.at.get((host, name), Disk()) for name in (node, SHARE.node))
+        own, *shared = (self.at.get((host, name), Disk()) for name in (node, *self.written(key)))
         assert new >= own.version, f"older image: {new} on {own} of {node}"
-        least = min([shared.newest.get(key, 0), *self.holders.get(key, {}).values()])
+        newest = max((one.newest.get(key, 0) for one in shared), default=0)
+        least = min([newest, *self.holders.get(key, {}).values()])
         assert new >= least, f"older image on the shared volume: {new} of {node} after {least}"
 
     def start(self, host: str, node: str, image: str, *, converts: bool) -> None:
@@ -109,9 +127,10 @@ class Disks:
 
     def mount(self, host: str, spec: Json) -> None:
         """Once the image that a person has asked for is on the shared volume, no later one counts there."""
-        disk, key = self.at.setdefault((host, SHARE.node), Disk()), f"shop/{spec['network']}"
-        if version(spec["image"]) == self.asked.get(key):
-            disk.newest = {**disk.newest, key: min(self.asked[key], disk.newest.get(key, 0))}
+        for share in self.shared.get(key := f"shop/{spec['network']}", ()):
+            disk = self.at.setdefault((host, share.node), Disk())
+            if version(spec["image"]) == self.asked.get(key):
+                disk.newest = {**disk.newest, key: min(self.asked[key], disk.newest.get(key, 0))}
 
     def hold(self, before: Snapshot, state: Snapshot) -> None:
         """After a decision: its new nodes have been healthy."""
@@ -121,8 +140,8 @@ class Disks:
                 held[node.name] = new = version(node.image)
                 if self.own and key == DB:
                     self.at[node.host, node.name].healthy = new
-                if self.shared:
-                    disk = self.at[node.host, SHARE.node]
+                for name in self.written(key):
+                    disk = self.at[node.host, name]
                     disk.newest = {**disk.newest, key: max(new, disk.newest.get(key, 0))}
             there = {*state.nodes, *state.networks[key].returning, *(one.name for one in state.left_behind(key))}
             self.holders[key] = {name: image for name, image in held.items() if name in there}
@@ -143,7 +162,8 @@ class Disks:
 
     def copy(self, node: str, source: str, target: str) -> None:
         assert self.at.get((target, node), Disk(unfinished=True)).unfinished, f"written over: {node} on {target}"
-        self.at[target, node] = replace(self.at[source, node], unfinished=True)
+        first = self.at.get((target, node), Disk(source=source))  # a volume keeps its labels
+        self.at[target, node] = replace(self.at[source, node], unfinished=True, source=first.source)
 
     def arrive(self, node: str, host: str) -> None:
         """From here on the volume that was copied is an old one."""
@@ -191,4 +211,5 @@ class Disks:
                 disk = self.at[node.host, name]
                 assert disk.writes == self.writes.get(name, disk.writes), f"stale data: {name} on {node.host}"
                 disk.writes = self.writes[name] = self.clock = self.clock + 1
-                disk.served = version(node.image)
+                if name in (node.name, *self.written(node.key)):
+                    disk.served, disk.holds = version(node.image), disk.holds | {self.clock}

@@ -31,7 +31,7 @@ def _keep(documents: Json, part: Mapping[str, Any], seq: int, returning: Iterabl
             documents[f"node/{spec['node']}"] = {"spec": spec, "phase": "standby", "tx": f"start.{seq}", "seq": seq}
     for key in documents.keys() & {f"node/{name}" for name in admit.get("nodes", ())}:
         documents[key]["phase"] = "admitted"
-    fold(documents, uses.note(dict.fromkeys(admit.get("volumes", ()), "shop"), seq))
+    fold(documents, uses.note(dict.fromkeys(admit.get("volumes", ()), "shop"), seq, admit.get("volumes", ())))
     for volume in part["stages"].get("erase", {}).get("volumes", ()):
         fold(documents, uses.erased(volume))
     for name in stop.get("nodes", ()):

@@ -6,6 +6,9 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, field, replace
 
+from agents.uses import Uses
+from odyssey.api.volumes import described
+from odyssey.cli.commands.volume import needless
 from odyssey.deciding.decide import Decisions, decide
 from odyssey.deciding.outlook import NodeSeen, Tries
 from odyssey.model.holdings import Holdings
@@ -83,6 +86,21 @@ class SlowCluster(Cluster):
         held = {host: Holdings(IMAGES, volumes=self.disks.told(host), exchange=f"{host}:1") for host in sorted(there)}
         state = replace(state, holdings=held, reserved=frozenset(key for one in self.works for key in one.plan.locks))
         self.world.state = state.expecting({k: v for one in self.works for k, v in one.plan.placements().items()})
+
+    def unused(self) -> list[str]:
+        """What `volume rm --unused` would take now, with no alarm of a rival to hold it back."""
+        state, told = self.world.state, dict[str, Json]()
+        for host in state.holdings:
+            (uses := Uses()).load(self.journals[host])
+            there = [key.removeprefix("node/") for key in self.journals[host] if key.startswith("node/")]
+            there += [node.name for node in state.pending.values() if node.host == host]
+            users, told[host] = {name: node for node in there for name in self.disks.of(node)}, {}
+            for name, one in self.disks.told(host).items():
+                facts = {"source": self.disks.at[host, one.node].source, "user": users.get(one.node)}
+                told[host][name] = {**facts, **uses.told(name, one.node)}
+        going = needless(list(described(state, told, state.reserved)), False, str)
+        self.disks.spare(going, state.present)
+        return going
 
     def pursue(self, goal: Goal, options: PlanOptions | None = None, back: WayBack | None = None) -> None:
         """Begin, unless somebody has its locks. Raises PlanRefused."""
@@ -177,8 +195,7 @@ class SlowCluster(Cluster):
             self.story.append(f"  {host} runs {spec['node']} with {spec['image']} {spec['environment']}")
             self.made_way.pop(spec["node"], None)
             self.disks.allow(host, spec)
-            if self.disks.shared:
-                self.disks.mount(host, spec)
+            self.disks.mount(host, spec)
         for host, spec in _started(step):
             self.disks.start(host, spec["node"], spec["image"], converts="BAD" not in spec["environment"])
 
@@ -203,7 +220,7 @@ class SlowCluster(Cluster):
             if home(state, name) != home(before, name):
                 self.disks.renew(home(state, name), name, work.renews)
         keep(self.journals, step, state.index)
-        if isinstance(goal, MakeWayGoal) and APP not in state.networks:  # that may take the room: docs/platform.md
+        if isinstance(goal, MakeWayGoal):
             self.made_way |= dict.fromkeys(network.returning.keys() & step.nodes, goal.revision)
         if work.back is not None and work.back.goal is goal and network.count == work.back.count:
             self.disks.owed = set(work.back.owed)

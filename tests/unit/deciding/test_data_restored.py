@@ -15,7 +15,7 @@ from odyssey.planning.goals.homes import SharedHomeGoal
 from odyssey.planning.steps import PlanOptions, PlanRefused
 from odyssey.services import Wish
 from odyssey.settling.members import Member
-from tests.unit.deciding.disks import DB, SHARE, Disks, home
+from tests.unit.deciding.disks import APP, DB, SHARE, Disks, home
 from tests.unit.deciding.slow_cluster import SlowCluster
 from tests.unit.planning.test_settling import settled
 from tests.unit.planning.wishes import apply_platform
@@ -30,7 +30,8 @@ class Shop:
     """A database whose first node is on h1, and a backup of that."""
 
     def __init__(self, count: int = 1, *, shared: bool = False, most: int = 3) -> None:
-        self.cluster = SlowCluster(World(), disks=Disks(own=not shared, shared=shared))
+        shares = {DB: [SHARE], APP: [SHARE]} if shared else {}
+        self.cluster = SlowCluster(World(), disks=Disks(own=not shared, shared=shares))
         self.kind: Json = {"volumes": {"/a": {"shared": SHARE.name}}} if shared else {"stateful": {"volume": "/a"}}
         self.do(self.document(count=count, most=most))
         self.backup = self.state

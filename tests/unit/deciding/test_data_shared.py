@@ -10,15 +10,27 @@ import pytest
 
 from odyssey.deciding.needs import unsettled_home
 from odyssey.deciding.outages import about_to_return
-from odyssey.planning.goals import HostGoal, ScaleGoal, SharedHomeGoal, plan
+from odyssey.planning.goals import (
+    CountGoal,
+    Goal,
+    HostGoal,
+    InventoryGoal,
+    LoseHostGoal,
+    RestartGoal,
+    RunGoal,
+    ScaleGoal,
+    SharedHomeGoal,
+    plan,
+)
 from odyssey.planning.placement import kept_places
-from odyssey.planning.steps import PlanOptions, PlanRefused
+from odyssey.planning.steps import PlanRefused
+from odyssey.planning.touched import own_revision
 from odyssey.services import Wish
 from tests.unit.deciding.disks import APP, DB, SHARE, home, version
 from tests.unit.deciding.test_away import PAUSE
 from tests.unit.deciding.test_data_restored import Shop, scale
 from tests.unit.planning.wishes import apply_platform, remove_volumes
-from tests.unit.planning.worlds import World, network, platform
+from tests.unit.planning.worlds import World, inventory, network, platform
 
 STOP = HostGoal("h1", "draining", stops=True)
 SLOW = {"soak": 500, "maxUnavailable": 2}
@@ -102,13 +114,10 @@ def test_a_node_that_has_just_started_anew_on_an_unheard_host_stays_wanted(share
     assert shop.state.networks[DB].count == 1
 
 
-def test_an_apply_tells_that_its_update_makes_no_new_volume() -> None:
+def test_an_apply_that_begins_an_update_makes_a_new_volume() -> None:
     (shop := Shop(2)).do(scale(1), remove_volumes(("h2/shop-db-2-data",)))
     shop.restore(adopt=False)
-    shop.cluster.refresh()
-    made = plan(shop.state, release(shop, 2, count=2).goal(shop.state), PlanOptions(new_volumes=True))
-    assert "network scale shop/db 2 --new-volume" in str(made.notes)
-    shop.do(release(shop, 2, count=2), scale(2), new=True, looks=20)
+    shop.do(release(shop, 2, count=2), new=True, looks=20)
     assert images(shop) == [2, 2]
 
 
@@ -159,3 +168,33 @@ def test_further_nodes_of_an_update_need_room_at_their_shared_volume() -> None:
     with pytest.raises(PlanRefused, match="h1, where the shared volumes are, has it for 2"):
         shop.do(release(shop, 2, count=3, resources=size))
     shop.do(release(shop, 2, count=2, resources=size))
+
+
+@pytest.mark.parametrize("other", [ScaleGoal("shop", "app", 2), RunGoal("shop", "app", "shop-app-run-1", 60)])
+def test_no_other_sharer_takes_the_room_of_a_node_between_its_stop_and_its_start(other: Goal) -> None:
+    shop = Shop(shared=True)
+    shop.do(release(shop, 1, "app"), InventoryGoal(inventory(nodes=2)))
+    shop.do(RestartGoal("shop", "db", 1), looks=2)
+    assert not shop.state.nodes_of(DB)
+    with pytest.raises(PlanRefused, match="keeps a place for shop-db-1"):
+        plan(shop.state, other)
+    shop.cluster.go(3)
+    assert images(shop) == [1]
+
+
+def test_a_node_of_a_host_that_was_given_up_brings_no_older_image_to_the_new_volume() -> None:
+    (shop := Shop(2, shared=True)).lose("h1")
+    shop.do(LoseHostGoal("h1"))
+    shop.do(scale(1), new=True)
+    shop.do(release(shop, 2, update=SLOW), PAUSE, InventoryGoal(inventory()))
+    more = {DB: replace(shop.state.networks[DB], count=2)}
+    world = World(replace(shop.state, networks=more, present=shop.state.present | {"h1"}))
+    world.reach(InventoryGoal(inventory(cpus=9)))
+    assert list(world.state.networks[DB].returning) == ["shop-db-2"]
+    assert own_revision(world.state, DB, "shop-db-2") == 2
+
+
+def test_no_further_node_gets_the_old_image_just_as_the_only_one_starts_with_the_new() -> None:
+    (shop := Shop(shared=True)).do(release(shop, 2, update={"canary": {"nodes": 1}}), looks=1)
+    shop.do(CountGoal("shop", "db", 1, 2, "load"))
+    assert images(shop) == [2, 2]
