@@ -15,6 +15,7 @@ from controller.compile.evaluate import Drop
 from controller.entries.addresses import family_of
 from controller.intent.fabric import Intent, L4Port, Phase, Policy
 from controller.intent.outside import Outside, forged_link_local
+from controller.profiles.senders import is_nobody
 
 _NOT_ADMITTED = {
     Phase.STANDBY: "is standby: it runs, and nothing reaches it",
@@ -161,7 +162,12 @@ def _by_address(intent: Intent, asked: Question) -> Reason | None:
         return None
     borders, own = intent.inventory.borders, (one for one in intent.policies.values() if one.source == inside.group)
     closed = (*Outside(borders).barred(own, family_of(end.address)), *forged_link_local(intent, borders[end.group]))
-    if not any(end.address in prefix for prefix in closed):
+    unnamed = any(end.address in prefix for prefix in closed)
+    to_many = unnamed and end is asked.target and not end.address.is_link_local  # of use without an answer
+    if is_nobody(intent, borders[end.group], end.address) and not to_many:
+        text = f"border {end.group} lets in no TCP or UDP from {end.address}, whatever its routes are"
+        return Reason("link_local", text, "use another address of whoever is there")
+    if not unnamed:
         return None
     text = f"{end.address} is {'link-local' if end.address.is_link_local else 'for many'}, and no wider route opens it"
     remedy = f"add {ip_network(end.address)} to the routes of border {end.group} in the inventory"

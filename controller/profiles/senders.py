@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from ipaddress import ip_network
 
-from controller.entries.addresses import IPV4, Family, Prefix, family_of, term
+from controller.entries.addresses import Address, Family, Prefix, family_of, term
 from controller.entries.flows import PROTO_TCP, PROTO_UDP, Match, match
 from controller.intent.fabric import Border, Intent
 from controller.intent.outside import LINK_LOCAL4, LINK_LOCAL6, Outside, Spans, forged_link_local
@@ -26,8 +26,13 @@ def impossible_senders(
     places = Spans(outside.behind(border.name, family))
     for prefix, terms in _nobody(intent, border, (LINK_LOCAL6, *forged)):
         if family_of(prefix) is family and places.overlap(prefix):
-            below = 2 if terms and family is IPV4 else 1  # they hold the gateway of nodes, and equals must not overlap
+            below = 2 if terms else 1  # link-local ones may hold a gateway, and equals must not overlap
             yield below, match(in_port=port, eth_type=family.eth_type, **{family.source: term(prefix)}, **terms)
+
+
+def is_nobody(intent: Intent, border: Border, address: Address) -> bool:
+    """Tell whether a border drops TCP and UDP from an address even where that is named."""
+    return any(address in prefix for prefix, _ in _nobody(intent, border, (LINK_LOCAL6,)))
 
 
 def _nobody(intent: Intent, border: Border, local: tuple[Prefix, ...]) -> Iterator[tuple[Prefix, Mapping[str, int]]]:

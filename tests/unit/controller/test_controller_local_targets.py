@@ -11,6 +11,7 @@ import pytest
 from controller.compile.compiler import Compilation
 from controller.compile.evaluate import Fabric, ip_packet
 from controller.entries.addresses import family_of
+from tests.fabric_check.case import overlapping
 from tests.unit.controller import samples, single_tables
 from tests.unit.controller.test_controller_path import ask
 
@@ -67,9 +68,24 @@ def test_a_reach_leads_only_to_the_local_addresses_that_it_or_the_inventory_name
 @each_profile
 def test_a_path_tells_how_to_name_one(profile: str) -> None:
     compilation = compiled(profile, [f"{BESIDE}/32"], {})
-    for target, length in ((METADATA, 32), ("224.0.0.251", 32), ("fe80::2", 128)):
+    for target, length in ((METADATA, 32), ("224.0.0.251", 32), ("ff02::1", 128)):
         stop = ask(compilation, "shop-app-1", target, 53, "udp")["there"]["stop"]
         assert stop["remedy"] == f"add {target}/{length} to the routes of border edge in the inventory"
+
+
+@each_profile
+def test_a_path_tells_from_which_addresses_no_route_brings_an_answer(profile: str) -> None:
+    compilation = compiled(profile, ["fe80::2/128", "224.0.0.251/32"], {})
+    for target, leg in (("fe80::3", "there"), ("169.254.1.1", "there"), ("fe80::2", "back"), ("224.0.0.251", "back")):
+        assert "whatever its routes" in ask(compilation, "shop-app-1", target, 53, "udp")[leg]["stop"]["text"]
+
+
+def test_the_drops_at_a_border_with_a_link_local_gateway_do_not_overlap() -> None:
+    documents = samples.shop()
+    edge = documents["inventory"]["fabric"]["borders"]["edge"]
+    edge |= {"prefix6": "fe80::100/120", "gateway6": "fe80::101"}
+    edge["peer"]["address6"] = "fe80::102"
+    assert not overlapping(samples.compiled(documents).tables["sw1"])
 
 
 def test_one_table_needs_the_entries_that_the_guide_to_upgrades_tells() -> None:
