@@ -15,10 +15,11 @@ import weakref
 from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
+from agents.docker import layers
 from agents.docker.containers import SANDBOX_IMAGE, WORKLOAD, Listed, Owner
 from agents.docker.engine import DockerEngine, DockerError, Login, require_whole
 from agents.docker.nameless import nameless
@@ -107,7 +108,10 @@ class Images:
         self._uses = Uses(state_dir / "images")
         self._uploads = Uploads(exchange.limits.receiving, exchange.limits.pause)
         self._locks: weakref.WeakValueDictionary[str, asyncio.Lock] = weakref.WeakValueDictionary()
+        self._layers = layers.Layers(engine, exchange)
+        self._files = lru_cache(lambda image: layers.files_of(self._saved(image)))
         exchange.offer(KIND, self._parcel)
+        exchange.offer(layers.KIND, self._stack)
 
     @property
     def address(self) -> str | None:
@@ -167,7 +171,7 @@ class Images:
         reasons: list[Unavailable] = []
         for source in sources:
             try:
-                await self._exchange.receive(source, f"/{KIND}/{image}", self._load, tell)
+                await self._receive(source, image, tell)
                 if (found := await self._engine.image(image)) is not None:
                     require_whole(image[:19], found)
                     return
@@ -177,13 +181,28 @@ class Images:
                 reasons.append(error)
             except DockerError as error:
                 reasons.append(Unavailable(f"{source.host}: {error}"))
-                # containerd keeps an image that it could not unpack, which would pass for a whole one from now on.
-                with contextlib.suppress(DockerError):
-                    await self._engine.run(f"remove image {image[:19]}", lambda client: client.remove_image(image))
+                await self._discard(image)
         text = f"image {image[:19]} could not be had: {'; '.join(map(str, reasons))}"
         if any(reason.busy for reason in reasons):
             raise RpcError("busy", text)
         raise NodeError(text)
+
+    async def _receive(self, source: Source, image: str, tell: Tell) -> None:
+        async with self._layers.turn(source, image, tell) as here:
+            if here:
+                try:
+                    await self._exchange.receive(source, f"/{KIND}/{image}/{here}", self._load, tell)
+                    if await self._layers.are_whole(image):
+                        return
+                except DockerError as error:  # they may have been pruned meanwhile
+                    _log.warning("image %s has to come with the layers that seemed to be here: %s", image[:19], error)
+                await self._discard(image)
+            await self._exchange.receive(source, f"/{KIND}/{image}", self._load, tell)
+
+    async def _discard(self, image: str) -> None:
+        """containerd keeps an image that it could not unpack, which would pass for a whole one from now on."""
+        with contextlib.suppress(DockerError):
+            await self._engine.run(f"remove image {image[:19]}", lambda client: client.remove_image(image))
 
     def _load(self, transfer: Transfer, parcel: Parcel) -> None:
         """Load what comes. A host may not name images elsewhere, and the size that it tells may be a lie."""
@@ -280,20 +299,35 @@ class Images:
     # Handing over
 
     def _parcel(self, name: str, asker: Identity) -> Parcel:
-        """An image for another host. Whoever knows the id of an image may have it: nothing secret belongs into one."""
-        if not _ID.fullmatch(name):
+        """An image for another host: ``ID``, or ``ID/3`` if that has the lowest three layers.
+
+        Whoever knows the id of an image may have it: nothing secret belongs into one.
+        """
+        image, _, has = name.partition("/")
+        size = int(self._inspected(image)["Size"])
+        try:
+            self._require_room(size, 1)  # the engine packs it into a file first
+            spared = layers.spared(self._files(image), int(has)) if re.fullmatch("[0-9]{1,3}", has) else {}
+        except DockerError as error:
+            raise Unavailable(str(error)) from error
+        size, saved = max(0, size - sum(spared.values())), self._saved(image)
+        _log.info("handing image %s (%d MiB) to %s", image[:19], _mib(size), asker.name)
+        return Parcel(size, joined(nameless(saved, lambda _: None, spared)) if spared else saved)
+
+    def _stack(self, image: str, _asker: Identity) -> Parcel:
+        return Parcel(0, joined(f"{one}\n".encode() for one in layers.stack_of(self._inspected(image))))
+
+    def _saved(self, image: str) -> Generator[bytes, None, None]:
+        return joined(self._engine.save(image, self._exchange.limits.silence))
+
+    def _inspected(self, image: str) -> Mapping[str, Any]:
+        if not _ID.fullmatch(image):
             raise Unavailable("an image is asked for by its id")
         try:
             with contextlib.closing(self._engine.new_client()) as client:
-                size = int(client.inspect_image(name)["Size"])
+                return dict(client.inspect_image(image))
         except Exception as error:
-            raise Unavailable(f"it does not have image {name[:19]}: {error}") from error
-        try:
-            self._require_room(size, 1)  # the engine packs it into a file first
-        except DockerError as error:
-            raise Unavailable(str(error)) from error
-        _log.info("handing image %s (%d MiB) to %s", name[:19], _mib(size), asker.name)
-        return Parcel(size, joined(self._engine.save(name, self._exchange.limits.silence)))
+            raise Unavailable(f"it does not have image {image[:19]}: {error}") from error
 
     # Names
 
