@@ -16,9 +16,10 @@ from pathlib import Path
 from typing import Any
 
 from agents.attached import Attached, Wish
+from agents.docker.deputy import appoint
 from agents.docker.engine import DockerEngine, DockerError
 from agents.docker.errors import as_node_errors
-from agents.docker.processes import Process
+from agents.docker.processes import Process, hang_up
 from agents.docker.wire import Exchange, Request, exchange
 from agents.exits import KILLED
 from agents.namespace import finished
@@ -63,7 +64,7 @@ class Commands:
         identity = str(made["Id"])
         request = Request(what, "POST", f"/exec/{identity}/start", body={"Detach": False, "Tty": wish.terminal})
         line = await exchange(self._engine, request)
-        return _Command(self._engine, container, identity, line, self._folder, self._grace)
+        return _Command(self._engine, container, identity, line, self._folder, self._grace, reads=wish.input)
 
     async def end_left(self) -> None:
         """End what runs for callers of an earlier agent."""
@@ -79,23 +80,13 @@ class Commands:
         path.unlink(missing_ok=True)
 
 
-async def hang_up(process: Process, grace: float) -> None:
-    """End a session as a terminal does that is closed; what still runs after `grace` seconds is killed."""
-    loop = asyncio.get_running_loop()
-    end = loop.time() + grace
-    await asyncio.to_thread(process.signal, signal.SIGHUP)
-    while process.runs and loop.time() < end:
-        await asyncio.sleep(_POLL)
-    if process.runs:
-        await asyncio.to_thread(process.signal, signal.SIGKILL)
-
-
 class _Command(Attached):
     """A command that the engine runs beside a container's own (`docker exec`)."""
 
     def __init__(
-        self, engine: DockerEngine, container: str, identity: str, line: Exchange, folder: Path, grace: float
-    ) -> None:
+        self, engine: DockerEngine, container: str, identity: str, line: Exchange, folder: Path, grace: float,
+        *, reads: bool,
+    ) -> None:  # fmt: skip
         self._engine = engine
         self._container = container
         self._identity = identity
@@ -103,6 +94,8 @@ class _Command(Attached):
         self._note = folder / f"{identity}.json"
         self._grace = grace
         self._begun = datetime.now(UTC).isoformat()
+        self._reads = reads
+        self._deputy: asyncio.subprocess.Process | None = None
         self._first = True
         self._refused: str | None = None
         self._process = asyncio.create_task(self._find(), name="process of a command")
@@ -120,6 +113,7 @@ class _Command(Attached):
 
     @as_node_errors
     async def write(self, data: bytes) -> None:
+        await asyncio.wait([self._process])  # by then it has its deputy
         await self._line.write(data)
 
     def end(self) -> None:
@@ -183,6 +177,10 @@ class _Command(Attached):
                 await hang_up(process, self._grace)
         except DockerError as error:
             _log.warning("cannot tell whether a command still runs: %s", error)
+        if self._deputy is not None:
+            with contextlib.suppress(ProcessLookupError):
+                self._deputy.kill()
+            await self._deputy.wait()
         with contextlib.suppress(OSError):  # where none could be written
             self._note.unlink()
 
@@ -197,9 +195,17 @@ class _Command(Attached):
                 process = Process.find(int(state["Pid"]), str(state["ContainerID"]))
                 if process is not None:
                     self._write(process)
+                    await self._appoint(process)
                 return process
             await asyncio.sleep(pause)
             pause = min(2 * pause, _POLL_MAX)
+
+    async def _appoint(self, process: Process) -> None:
+        try:
+            if self._reads and (connection := self._line.descriptor) >= 0:
+                self._deputy = await appoint(process, connection, self._grace)
+        except OSError as error:
+            _log.warning("if this agent is killed, process %d takes its input for whole: %s", process.pid, error)
 
     def _write(self, process: Process) -> None:
         try:

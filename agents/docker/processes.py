@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import fcntl
 import io
@@ -21,6 +22,7 @@ from typing import Self
 _PROC = Path("/proc")
 _PARENT, _GROUP, _SESSION, _BEGAN, _CAUGHT = 1, 2, 3, 19, 31  # fields of /proc/PID/stat behind the name
 _FULL_ID = re.compile("[0-9a-f]{64}")
+_POLL = 0.02  # seconds between two looks at a process that is to end
 _MOST_DESCENDANTS = 16  # that are looked at: a program is among the first below its shell
 
 
@@ -60,6 +62,17 @@ class Process:
                 told.add(group)
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(group, number)
+
+
+async def hang_up(process: Process, grace: float) -> None:
+    """End a session as a terminal does that is closed; what still runs after `grace` seconds is killed."""
+    loop = asyncio.get_running_loop()
+    end = loop.time() + grace
+    await asyncio.to_thread(process.signal, signal.SIGHUP)
+    while process.runs and loop.time() < end:
+        await asyncio.sleep(_POLL)
+    if process.runs:
+        await asyncio.to_thread(process.signal, signal.SIGKILL)
 
 
 def is_alive(pid: int, container: str) -> bool:

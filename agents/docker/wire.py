@@ -44,6 +44,11 @@ class Exchange:
         self._reader = reader
         self._writer = writer
 
+    @property
+    def descriptor(self) -> int:
+        """That of the connection; -1 once it is closed."""
+        return int(self._writer.get_extra_info("socket").fileno())
+
     async def read(self) -> bytes:
         """Return what has come, and nothing at the end. Raises DockerError."""
         try:

@@ -226,6 +226,21 @@ async def test_killed_at_any_moment_of_an_addition_nothing_is_half_done(site: Si
         assert observed.get(node, {}).get("committed", False) is bool(expected)
 
 
+async def test_a_command_does_not_take_the_death_of_its_agent_for_the_end_of_input(
+    site: Site, host: DockerHost
+) -> None:
+    await site.join()
+    await site.start()
+    await site.transact("t1", adding(1))
+    params = {"node": "shop-app-1", "command": ["sh", "-c", "cat && : > /dev/shm/committed"], "input": True}
+    async with site.hub.stream("h1", "exec", params) as stream:
+        await stream.write(b"half")
+        await stream.read()
+        await site.end(signal.SIGKILL)
+    await until(lambda: "committed" not in str(host.client.top("shop-app-1")))
+    assert host.client.exec_start(host.client.exec_create("shop-app-1", ["ls", "/dev/shm"])) == b""
+
+
 def _of(host: DockerHost, node: str) -> list[str]:
     return [name for name in host.names() if name in (node, f"{node}.sandbox")]
 
