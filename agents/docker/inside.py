@@ -127,7 +127,8 @@ class DockerInside(Inside):
             await self._refuse_hidden(node, path, f"odysseyctl exec {node} -- cat PATH > FILE")
             if (document := await self._engine.inspect(node)) is None:
                 raise NodeError(f"node {node} is not on this host")
-            line = await exchange(self._engine, await self._archive("GET", f"read {path} of node {node}", node, path))
+            request = _archive("GET", f"read {path} of node {node}", await self._container(node), path)
+            line = await exchange(self._engine, request)
             end = b""
             with self._engine.holds.holding(document, line.close) as hold:
                 while piece := await line.read():
@@ -163,11 +164,24 @@ class DockerInside(Inside):
     async def unpack(self, node: str, folder: str, archive: AsyncIterator[bytes]) -> None:
         with for_people():
             what = f"write into {folder} of node {node}"
-            request = await self._archive("PUT", what, node, folder)
+            container = await self._container(node)
+            request = _archive("PUT", what, container, folder)
             try:
                 await spooled(self._spool, screened(self._tried(request, archive)), partial(self._upload, request))
             except ArchiveError as error:
                 raise NodeError(f"cannot {what}: {error}") from error
+            except DockerError as error:  # the engine hangs up on a large archive, and its reason is lost
+                if not await self._has_gone(container):
+                    raise
+                why = "the node was replaced or removed meanwhile; odysseyctl node ls tells where to copy again"
+                raise NodeError(f"cannot {what}: {why}") from error
+
+    async def _has_gone(self, container: str) -> bool:
+        try:
+            found = await self._engine.inspect(container)
+        except DockerError:
+            return False
+        return found is None or found["State"]["Status"] in ("removing", "dead")
 
     async def _tried(self, request: Request, archive: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         """The same archive. Before a large one is gathered, an empty one finds out whether the place is read-only."""
@@ -189,10 +203,11 @@ class DockerInside(Inside):
         finally:
             line.close()
 
-    async def _archive(self, method: str, what: str, node: str, path: str) -> Request:
-        # Only of a PUT: a file does not take the place of a directory, nor the other way round.
-        query = {"path": path, "noOverwriteDirNonDir": "true"}
-        return Request(what, method, f"/containers/{await self._container(node)}/archive", query)
+
+def _archive(method: str, what: str, container: str, path: str) -> Request:
+    # Only of a PUT: a file does not take the place of a directory, nor the other way round.
+    query = {"path": path, "noOverwriteDirNonDir": "true"}
+    return Request(what, method, f"/containers/{container}/archive", query)
 
 
 def _engine_time(text: str) -> str:

@@ -18,6 +18,7 @@ import pytest
 
 from agents.docker.gonelogs import frames
 from agents.docker.processes import Process
+from agents.driver import NodeError
 from rdmp.hub import Hub
 from rdmp.rpc import PeerAbsent, RpcError
 from rdmp.streams import OpenedStream
@@ -308,3 +309,14 @@ async def test_files_go_out_and_in(hub: Hub) -> None:
         async with hub.stream("h1", "cp", {"node": NODE, "path": "/none/x", "to": "node"}) as stream:
             stream.end()
             await stream.result()
+
+
+async def test_a_copy_into_a_node_that_goes_meanwhile_says_so(hub: Hub, agent: Agent) -> None:
+    async def archive() -> AsyncIterator[bytes]:
+        member = tarfile.TarInfo("big")
+        member.size = 8 << 20
+        yield member.tobuf() + bytes(member.size)
+        await agent.commit(agent.transaction("t2", operation(stop={"nodes": [NODE]})))
+
+    with pytest.raises(NodeError, match="was replaced or removed meanwhile"):
+        await agent.driver.inside.unpack(NODE, "/tmp", archive())
