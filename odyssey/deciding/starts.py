@@ -8,8 +8,10 @@ from collections.abc import Iterator, Mapping
 from odyssey.deciding.needs import HELD
 from odyssey.deciding.outlook import Outlook, Tries
 from odyssey.deciding.verdicts import keeps_its_own
+from odyssey.model.alarm import Alarm, Severity
 from odyssey.model.naming import node_document, task_node
 from odyssey.model.platform import Network
+from odyssey.model.sight import shortened
 from odyssey.model.state import RUN, NodeState
 from odyssey.model.waits import Wait
 from odyssey.planning.targets import fresh, names_of
@@ -83,6 +85,21 @@ def suspects(outlook: Outlook, network: Network, revision: int) -> tuple[tuple[s
     """
     tried = outlook.tried(network.key, revision)
     return tuple(sorted(tried.hosts)), tried.count >= HELD - 1 and len(tried.hosts) == 1 and not network.stateful
+
+
+def avoided(outlook: Outlook) -> Iterator[Alarm]:
+    """The `suspects` of which nothing else would tell, for what failed there has started elsewhere since."""
+    state = outlook.state
+    for key in state.networks:
+        revision = state.rollout(key).wanted
+        if not (tried := outlook.tried(key, revision)).hosts:
+            continue
+        later = (node for node in state.nodes_of(key) if outlook.since.get(node.name, 0.0) >= tried.at)
+        sound = {node.host for node in later if node.revision == revision}
+        for host in sorted((tried.hosts & state.present) - sound) if sound else ():
+            text = f"{key} avoids {host}: a start failed there, and not on {min(sound)}"
+            remedy = f"its image may be damaged on {host} (docs/operations.md, 4); then odysseyctl deciding resume"
+            yield Alarm(Severity.MINOR, f"host/{host}", f"{text}; last: {shortened(tried.reason)}", remedy)
 
 
 def given_up(outlook: Outlook) -> Iterator[tuple[str, str]]:

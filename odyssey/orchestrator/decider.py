@@ -16,6 +16,7 @@ from odyssey.deciding.joining import joined
 from odyssey.deciding.needs import missing
 from odyssey.deciding.outlook import Left, NodeSeen, Outlook, Tries
 from odyssey.deciding.pools import Need, tend
+from odyssey.deciding.starts import avoided
 from odyssey.deciding.verdicts import outages
 from odyssey.hangs import ends_soon
 from odyssey.model.alarm import Alarm
@@ -304,8 +305,8 @@ class Decider:
         return self._outlook.frozen if self._outlook is not None else None
 
     def alarms(self) -> Iterable[Alarm]:
-        """Of steps that are refused again and again, and that no network waits for."""
-        return self._setbacks.alarms(self._now())
+        """Of steps that are refused again and again, and that no network waits for; of hosts that starts avoid."""
+        return *self._setbacks.alarms(self._now()), *(avoided(self._outlook) if self._outlook else ())
 
     def resume(self) -> None:
         """A person says that all is well: what failed before is tried again, and what was frozen moves."""

@@ -65,3 +65,18 @@ async def test_nodes_are_spread_after_a_cause_that_was_everywhere(world: World) 
     await tries(world, HELD - 1, "h1", "h2")
     await tries(world, 1)
     assert sorted(world.hosts().values()) == ["h1", "h1", "h2", "h2"]
+    await world.decide()
+    assert not world.decider.alarms()
+
+
+async def test_status_tells_why_a_host_is_avoided_once_the_node_runs_elsewhere(world: World) -> None:
+    await world.apply(platform({"app": network(1, count=2)}))
+    await lose(world, "shop-app-2")
+    await tries(world, 2, "h2")
+    assert not world.decider.alarms()
+    await world.decide()
+    (alarm,) = world.decider.alarms()
+    assert alarm.text.startswith("shop/app avoids h2: a start failed there, and not on h3") and "printed" in alarm.text
+    world.decider.resume()
+    await world.decide()
+    assert not world.decider.alarms()
