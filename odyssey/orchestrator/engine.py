@@ -26,6 +26,7 @@ from odyssey.orchestrator.commons import Commons
 from odyssey.orchestrator.discretion import discreet
 from odyssey.orchestrator.dry_run import preview
 from odyssey.orchestrator.halt import Halt
+from odyssey.orchestrator.inquiry import fabric_for
 from odyssey.orchestrator.locks import LockTable
 from odyssey.orchestrator.precedence import Precedence
 from odyssey.orchestrator.questions import Questions
@@ -234,12 +235,9 @@ class Engine:
             await self._questions.wait_for(to_gather(self._view.state(), self.lost, self._limits.start_grace), grace)
         if work.wish.prompt and not work.wish.goal(known := self._known(work, {})).asks_hosts(known):
             return known
-        ask = self._questions.holdings_for_many if work.own else self._questions.holdings
-        holdings = await ask(self._view.needs(work.platforms) | work.wish.needs)
-        # Nobody else waits for a controller that hangs.
-        switches = await self._questions.switches() if work.wish.asks_switches else frozenset()
-        ports = await self._questions.ports() if work.wish.asks_ports else {}
-        cabled = await self._questions.cabled() if work.wish.asks_ports else {}
+        needs = self._view.needs(work.platforms) | work.wish.needs
+        holdings = await work.inquiry.holdings(self._questions, needs, own=work.own)
+        switches, ports, cabled = await fabric_for(work.wish, self._questions)
         return replace(self._known(work, holdings, switches), ports=ports, cabled=cabled)
 
     def _known(self, work: Work, holdings: Mapping[str, Holdings], switches: frozenset[str] = frozenset()) -> Snapshot:
@@ -391,6 +389,8 @@ class Engine:
                 snapshot = self._commons.in_place_of_holder(work, goal.platform, snapshot)
             return goal, work.as_seen(plan(snapshot, goal, options)), snapshot
         except PlanRefused as refused:
+            if work.inquiry.grant_time():
+                return await self._plan(work)
             raise RpcError("refused", "the plan is refused", refused.faults) from refused
 
     async def _begin(self, work: Work, *, tell: bool = True) -> tuple[Goal, Plan, Snapshot]:

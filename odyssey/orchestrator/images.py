@@ -108,15 +108,17 @@ class Images:
         """Get one image to hosts."""
         failed: dict[str, str] = {}
         alone = image is None and has_digest(reference or "")
-        sources = {} if alone else await self._sources(str(image or reference))
+        sources, silent = ({}, []) if alone else await self._sources(str(image or reference))
+        if image is not None and silent and not sources:
+            sources, silent = await self._sources(image, silent, patient=True)
         waiting = [host for host in hosts if host not in sources]
         while waiting and not sources and not alone:  # one asks the registry for all
             host = waiting.pop(0)
             try:
                 image = await self._fetch(host, image, reference, {}, told)
-                sources = await self._sources(str(image or reference))
+                sources, _ = await self._sources(str(image or reference))
             except RpcError as error:
-                failed[host] = error.message
+                failed[host] = _unheard(silent, error.message) if image and silent else error.message
                 continue
             if not sources:  # it hands nothing over, so every other one asks by itself
                 break
@@ -124,7 +126,7 @@ class Images:
         async def get(host: str) -> None:
             try:
                 await self._fetch(host, image, reference, sources, told)
-                sources.update(await self._sources(image, [host]) if image is not None else {})
+                sources.update((await self._sources(image, [host]))[0] if image is not None else {})
             except RpcError as error:
                 failed[host] = error.message
 
@@ -177,13 +179,15 @@ class Images:
         login = known.get(registry_of(reference or ""))
         return {"login": {"user": login["user"], "secret": login["secret"]}} if login is not None else {}
 
-    async def _sources(self, image: str, hosts: Collection[str] | None = None) -> dict[str, str]:
-        """Where the agents listen that have an image and hand it over, by host."""
+    async def _sources(
+        self, image: str, hosts: Collection[str] | None = None, *, patient: bool = False
+    ) -> tuple[dict[str, str], list[str]]:
+        """Where the agents listen that have an image and hand it over, by host; and who did not answer."""
         seen = {peer.name: peer.address for peer in self._hub.peers() if peer.role == "agent"}
-        asked = seen.keys() if hosts is None else hosts
-        found = await self._questions.holdings(Needs(images=frozenset([image])), asked)
+        asked = seen.keys() if hosts is None else seen.keys() & hosts
+        found = await self._questions.holdings(Needs(images=frozenset([image])), asked, patient=patient)
         addresses = {host: held.address(seen[host]) for host, held in found.items() if image in held.images}
-        return {host: address for host, address in addresses.items() if address is not None}
+        return {host: address for host, address in addresses.items() if address}, sorted(asked - found.keys())
 
     # Loading
 
@@ -345,6 +349,12 @@ class Images:
             why = "nobody needed it, and somebody said so" if everything else "nobody needed it, and the disk was full"
             self._hub.announce("image.removed", {**one, "reason": why})
         return gone
+
+
+def _unheard(silent: Sequence[str], said: str) -> str:
+    """Why a host did not get an image. Told of no source, its agent believes that there is none."""
+    why = f"{named(silent)} may have the image, but did not answer ([limits] agent_timeout): repeat later"
+    return why if said.endswith("no host that is connected has the image") else f"{why}; {said}"
 
 
 def _confirmed(host: str, names: Mapping[str, Sequence[str]], loaded: Iterable[Mapping[str, Any]]) -> dict[str, str]:

@@ -26,6 +26,8 @@ T = TypeVar("T")
 _log = logging.getLogger(__name__)
 AT_ONCE = 8
 """Questions that one caller has open at one participant. That one answers 64 at most, and has to tell its health."""
+PATIENCE = 4
+"""So many times as long a host gets without whose answer a call would fail: its engine may be loading an image."""
 
 
 async def each(names: Iterable[str], ask: Callable[[str], Awaitable[T]]) -> dict[str, T]:
@@ -123,9 +125,12 @@ class Questions:
                 return None
         return await self.try_ask(host, "observe", {})  # an agent of the version before
 
-    async def holdings(self, needs: Needs, hosts: Iterable[str] | None = None) -> dict[str, Holdings]:
+    async def holdings(
+        self, needs: Needs, hosts: Iterable[str] | None = None, *, patient: bool = False
+    ) -> dict[str, Holdings]:
         """Which of all that nodes may need each host, or each of `hosts`, has; who does not answer is left out."""
-        answers = await each(self.agents() if hosts is None else hosts, lambda host: self._holdings(host, needs))
+        asked, seconds = self.agents() if hosts is None else hosts, PATIENCE * self._timeout if patient else None
+        answers = await each(asked, lambda host: self._holdings(host, needs, seconds))
         return {host: answer for host, answer in answers.items() if answer is not None}
 
     async def holdings_for_many(self, needs: Needs) -> dict[str, Holdings]:
@@ -142,11 +147,11 @@ class Questions:
             await asyncio.sleep(0)
         return answers
 
-    async def _holdings(self, host: str, needs: Needs) -> Holdings | None:
+    async def _holdings(self, host: str, needs: Needs, seconds: float | None) -> Holdings | None:
         try:
             held = Holdings()
             for part in needs.parts():
-                held |= Holdings.parse(await self.ask(host, "holdings", part.to_json()))
+                held |= Holdings.parse(await self.ask(host, "holdings", part.to_json(), seconds))
             return held
         except RpcError as error:
             if error.code != "unknown_method":

@@ -14,6 +14,7 @@ from odyssey.model.snapshot import WISHES, Snapshot
 from odyssey.model.transaction_alarms import past_a_switch
 from odyssey.model.waits import Cause, Wait
 from odyssey.orchestrator.calls import Call
+from odyssey.orchestrator.inquiry import Inquiry
 from odyssey.orchestrator.steps import Outcome
 from odyssey.planning.goals import Goal, RevertGoal
 from odyssey.planning.revise import failed_updates
@@ -56,6 +57,7 @@ class Work:
     placements: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     """Nodes that the plan will start: they take room on their hosts before they exist."""
     avoid: dict[str, str] = field(default_factory=dict)
+    inquiry: Inquiry = field(default_factory=Inquiry)
     """Hosts and standby nodes that the call does without from now on, and why."""
     doing: str = ""
     """The title of the step that it has come to."""

@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: AGPL-3.0-or-later
+"""What members are asked for the plans of one work: briefly, and hosts with patience once a plan was refused."""
+
+from __future__ import annotations
+
+from odyssey.model.holdings import Holdings, Needs
+from odyssey.orchestrator.questions import Questions
+from odyssey.services import Wish
+
+
+class Inquiry:
+    """Works of odysseyd itself never wait longer: a repair is decided anew, perhaps for another host."""
+
+    def __init__(self) -> None:
+        self._silent = self._slow = self._awaited = frozenset[str]()
+
+    async def holdings(self, questions: Questions, needs: Needs, *, own: bool) -> dict[str, Holdings]:
+        """What all hosts have. The slow ones come first, so that the answers of the others are fresh."""
+        if own:
+            return await questions.holdings_for_many(needs)
+        asked = questions.agents()
+        if self._slow:
+            held = await questions.holdings(needs, self._slow, patient=True)
+            held |= await questions.holdings(needs, questions.agents() - self._slow)
+        else:
+            held = await questions.holdings(needs)
+        self._silent = asked.difference(held)
+        self._slow -= self._silent
+        return held
+
+    def grant_time(self) -> bool:
+        """Have patience from now on with those who did not answer; False if each has had that already."""
+        new = self._silent - self._awaited
+        self._slow |= new
+        self._awaited |= new
+        return bool(new)
+
+
+async def fabric_for(
+    wish: Wish, questions: Questions
+) -> tuple[frozenset[str], dict[str, frozenset[int]], dict[tuple[str, str], tuple[int, int]]]:
+    """Switches, ports and cables, as far as a wish asks for them: nobody else waits for a controller that hangs."""
+    switches = await questions.switches() if wish.asks_switches else frozenset()
+    return (switches, await questions.ports(), await questions.cabled()) if wish.asks_ports else (switches, {}, {})
