@@ -192,9 +192,9 @@ class Images:
             if here:
                 try:
                     await self._exchange.receive(source, f"/{KIND}/{image}/{here}", self._load, tell)
-                    if await self._layers.are_whole(image):
-                        return
-                except DockerError as error:  # they may have been pruned meanwhile
+                    await self._layers.require_all(image)
+                    return
+                except DockerError as error:  # pruned meanwhile, or in another packing
                     _log.warning("image %s has to come with the layers that seemed to be here: %s", image[:19], error)
                 await self._discard(image)
             await self._exchange.receive(source, f"/{KIND}/{image}", self._load, tell)
@@ -235,6 +235,8 @@ class Images:
         found = await self._engine.image(reference)
         try:
             require_whole(reference, found or {})
+            if found is not None and "@" not in reference:  # a digest is not handed on
+                await self._layers.require_all(found["Id"])
         except DockerError:  # then another host pulls it
             await self._untag(reference)
             raise

@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from types import SimpleNamespace
 from typing import IO, Any, cast
 
-from agents.docker.engine import DockerEngine
+from agents.docker.engine import DockerEngine, DockerError, require_whole
 from agents.exchange import CHUNK, Exchange, Parcel, Source, Tell, Transfer, Unavailable
 
 KIND = "layers"
@@ -69,7 +69,7 @@ class Layers:
         bases = {stack[:count] for stack in self._stacks.values() for count in range(1, len(stack) + 1)}
         return sum(wanted[:count] in bases for count in range(1, len(wanted) + 1))
 
-    async def are_whole(self, image: str) -> bool:
+    async def require_all(self, image: str) -> None:
         """containerd may have a layer in another packing only: then the image runs, but cannot be handed on."""
 
         def inspect(client: Any) -> Any:
@@ -77,11 +77,10 @@ class Layers:
             return client.get(url, params={"manifests": 1}, timeout=client.timeout).json()
 
         found = await self._engine.run(f"inspect image {image[:19]}", inspect)
-        available = [
-            one["Available"] for one in found.get("Manifests") or ()  # the classic store has none
-            if (one.get("ImageData") or {}).get("Platform", {}).get("architecture") == found.get("Architecture")
-        ]  # fmt: skip
-        return bool(stack_of(found)) and (any(available) or not found.get("Manifests"))
+        require_whole(image[:19], found)
+        manifests = found.get("Manifests")  # the classic store has none
+        if manifests and not any(one["Available"] for one in manifests if one["Kind"] == "image"):
+            raise DockerError(f'containerd has only parts of image {image[:19]}; see "Which Docker" in docs/install.md')
 
 
 def stack_of(image: Mapping[str, Any]) -> Stack:

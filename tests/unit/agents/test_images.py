@@ -94,3 +94,16 @@ def test_an_image_cannot_fill_the_answers_of_its_host_with_volumes() -> None:
 
 def test_a_registry_without_tls_has_a_remedy() -> None:
     assert '"insecure-registries"' in _not_pulled("r:5000/a", "http: server gave HTTP response to HTTPS client")
+
+
+async def test_docker_29_tells_only_in_its_manifests_that_a_pull_left_parts_out(tmp_path: Path) -> None:
+    engine, client = AsyncMock(), Mock()
+    found = {"Id": "sha256:a", "RootFS": {"Layers": ["sha256:b"]}}
+    manifests = [{"Kind": "image", "Available": False}, {"Kind": "attestation", "Available": True}]
+    client.get().json.return_value = {**found, "Manifests": manifests}
+    engine.image.side_effect = [None, *[found] * 3]
+    engine.run.side_effect = lambda _, call: call(client)
+    images = Images(engine, Mock(), Mock(), Mock(), tmp_path)
+    with pytest.raises(NodeError, match="only parts of image"):
+        await images.call("image_fetch", {"reference": "r.org/a:1"}, AsyncMock())
+    client.remove_image.assert_called_once()
