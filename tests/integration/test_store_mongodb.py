@@ -96,3 +96,19 @@ async def test_a_member_that_runs_on_its_own_gets_no_second_leader(mongodb: Serv
         with pytest.raises(AwayError, match="without replication"):
             await alone.append(Entry(3, "c", "b", "{}"))
         assert await alone.head() == second.position, "the set is looked for anew"
+
+
+async def test_a_set_is_found_again_after_all_its_members_ran_on_their_own(mongodb: Servers) -> None:
+    url = mongodb.fresh()
+    with mock.patch("odyssey.state.shared.mongodb.pymongo") as driver:
+        # The driver forgets a server of another set just as one without replication.
+        lost = pymongo.AsyncMongoClient[dict[str, object]](url.replace("rs0", "other"))
+        driver.AsyncMongoClient[...].return_value = lost
+        database = MongoDB(url, lambda: None, PATIENCE)
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(database.close)
+        await lost.aconnect()
+        await until(lambda: not lost.topology_description.server_descriptions(), "all members are forgotten")
+        with pytest.raises(AwayError, match="No replica set members"), pymongo.timeout(0.1):
+            await database.create()
+        await database.create()

@@ -83,9 +83,8 @@ class MongoDB(Database):
             with pymongo.timeout(times * self._timeout):
                 yield
         except (PyMongoError, OSError) as error:
-            text = _brief(error)
+            text, members = _brief(error), client.topology_description.server_descriptions().values()
             if _NO_PRIMARY in text:  # all that the driver says while one member answers, whatever keeps it from others
-                members = client.topology_description.server_descriptions().values()
                 text = "; ".join(["no primary is reached", *sorted(str(one.error) for one in members if one.error)])
             if isinstance(error, pymongo.errors.BulkWriteError):
                 faults = error.details["writeErrors"] or error.details["writeConcernErrors"]
@@ -93,7 +92,7 @@ class MongoDB(Database):
             code = getattr(error, "code", None)
             refused = code == _AUTHENTICATION_FAILED
             outdated = (refused and self._password() != self._used) or _tls_files(self._url) != self._files
-            misled = _STALE in str(error) or isinstance(error, _AloneError)
+            misled = _STALE in str(error) or isinstance(error, _AloneError) or not members
             if client is self._client and (misled or outdated or code == _UNAUTHORIZED):
                 await self._renew()
             raise AwayError(f"MongoDB: {_ended(self._files)}{_TIMEOUTS.sub('', text)}") from error
@@ -104,6 +103,7 @@ class MongoDB(Database):
         A replica set that was built anew counts its elections from 1. A deposed primary gets no majority for a write.
         A connection whose user was dropped stays open and signed out, also when that user is made again.
         A client that has found a server on its own never looks for others.
+        It forgets a member that runs without replication, and only another member can name that one again.
         """
         old = self._client
         try:
