@@ -38,15 +38,35 @@ def platform() -> None:
 @_files_option
 @new_volume_option
 @again_option
+@click.option("-y", "--yes", is_flag=True, help="Do not ask if FILE keeps none of the networks that run.")
 @call_options
-def apply(app: App, /, file: str, files_from: tuple[Path, ...], **options: Any) -> None:
+def apply(app: App, /, file: str, files_from: tuple[Path, ...], yes: bool, **options: Any) -> None:
     """Make the platform as FILE describes it (-: stdin), and wait until it is.
 
     Where the image, command, environment, secrets or resources of a network change, its nodes are replaced one after
     the other, as its `update` says. Ctrl-C only ends the watching.
     """
-    document = read_platform(app, file, files_from)
-    carry_out(app, "addPlatform", {"document": document}, CallOptions(**options))
+    document, chosen = read_platform(app, file, files_from), CallOptions(**options)
+    if not yes and not chosen.dry_run and sys.stdin.isatty() and sys.stderr.isatty():
+        _confirm_replacement(app, document.get("platform"), document.get("networks"))
+    carry_out(app, "addPlatform", {"document": document}, chosen)
+
+
+def _confirm_replacement(app: App, name: object, networks: object) -> None:
+    """A document that keeps no network is as much as `rm`, and likely of another project. Raises Failure."""
+    if not (isinstance(name, str) and isinstance(networks, dict)):
+        return  # odysseyd tells the faults
+    try:
+        running = app.ask("platform.list", {"platform": name})["platforms"]
+    except Failure as failure:
+        if failure.exit_code != Exit.REFUSED:
+            raise
+        return  # a role may allow to apply, and not to list
+    for one in running:
+        if one["nodes"] and networks.keys().isdisjoint(one["networks"]):
+            app.out.note(f"the document keeps no network of platform {name}: {', '.join(one['networks'])}")
+            if not click.confirm(f"Remove all with {plural(one['nodes'], 'node')}?", err=True):
+                raise Failure("nothing was changed", Exit.REFUSED)
 
 
 @platform.command(cls=PlanCommand)

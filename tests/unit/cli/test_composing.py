@@ -353,3 +353,20 @@ def test_a_name_in_use_is_told_with_what_would_go(ctl: Ctl, daemon: FakeDaemon, 
     first = json.loads(ctl("platform", "import", "--border", "edge", "-o", "json").stdout)["steps"][0]
     assert first.startswith("The cluster has a platform shop already") and "--name" in first
     assert f"removes {lost}." in first if lost else "removes" not in first
+
+
+@pytest.mark.parametrize(
+    ("secret", "version", "hosts", "refused"),
+    [("s", "1-a", [], True), ("s", None, ["h1"], True), ("s", None, [], False), ("t", "1-a", ["h1"], False)],
+)
+def test_secrets_are_replaced_only_in_a_platform_that_was_named(
+    ctl: Ctl, daemon: FakeDaemon, folder: Path, monkeypatch: pytest.MonkeyPatch, *,
+    secret: str, version: str | None, hosts: list[str], refused: bool,
+) -> None:  # fmt: skip
+    monkeypatch.setattr("odyssey.cli.composing.give", give := Mock())
+    monkeypatch.setattr("odyssey.cli.composing.require_done", Mock())
+    (folder / "compose.yaml").write_text("services: {a: {image: a, secrets: [s]}}\nsecrets: {s: {file: logo}}")
+    daemon.answers["secret.list"] = {"secrets": [{"secret": f"shop/{secret}", "version": version, "hosts": hosts}]}
+    assert ("--name shop" in ctl("platform", "import", "--secrets", "--force").stderr) == refused
+    assert give.called == (folder / "shop.json").exists() == (not refused)
+    assert ctl("platform", "import", "--secrets", "--name", "shop").exit_code == 0 and give.called
