@@ -238,15 +238,15 @@ class Api(RpcHandler):
         self._recorder.refused(peer.subject if peer else STRANGER, address, "connection", RpcError(code, text))
 
     def _at_home(self, peer: Caller, rpc: Rpc, params: Params) -> Params:
-        """A person who may list one platform alone need not name it; who has several is told which."""
+        """A person who may list one platform alone need not name it; who has several, or an operator, is told which."""
         lists = rpc.scope in ("platform", "network") and "platform" not in params
         may = functools.partial(permits, peer, roles=self._roles)
-        if peer.role != "user" or not (lists or rpc.name == "status") or may(Permission(rpc.name)):
+        if peer.role not in ("user", "operator") or not (lists or rpc.name == "status") or may(Permission(rpc.name)):
             return params
         service = rpc.name if lists else "alarm.list"
         network = params.get("network", "") if rpc.scope == "network" else ""
         own = [one for one in self._view.state().platforms if may(Permission(service, one, network))]
-        if lists and len(own) == 1:
+        if lists and len(own) == 1 and peer.role == "user":
             return {**params, "platform": own[0]}
         if own:
             raise Forbidden(peer, Permission(rpc.name), f"name a platform, as by --platform; yours: {', '.join(own)}")

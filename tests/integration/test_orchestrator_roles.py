@@ -332,3 +332,10 @@ async def test_who_keeps_sending_wrong_calls_is_not_told_their_faults(
     async with somebody(orchestra, "shop") as flooder, somebody(orchestra, "app") as other:
         assert [await faults(one) for one in (flooder, flooder, other)] == [1, 0, 1]
         assert await flooder.call("platform.list", {"platform": "shop"})
+
+
+async def test_a_confined_operator_is_told_to_name_the_platform(orchestra: Orchestra) -> None:
+    async with somebody(orchestra, "sam", "operator") as client:
+        for method in ("node.list", "secret.list", "status"):
+            with pytest.raises(RpcError, match=r"--platform; yours: shop$"):
+                await client.call(method, {})

@@ -273,7 +273,8 @@ class Roles(PageScenario):
         scale = {"SYSServiceID": "scaleNetwork", "id": "by-hand", "data": [{"System": system}]}
         for method, params in (("service.call", scale), ("view.show", {}), ("view.show", {"platform": "blog"})):
             status, text = await tab.page.evaluate(BY_HAND, [method, params])
-            shop.check(status == 403 and "a role must allow" in text, f"{method} by hand: {status} {text}")
+            why = "a role must allow" if params else "name a platform"
+            shop.check(status == 403 and why in text, f"{method} by hand: {status} {text}")
 
 
 class Way(PageScenario):
