@@ -83,3 +83,8 @@ def test_systemd_tries_again_after_a_full_disk_but_not_with_a_damaged_journal(
         module.main()
     assert ended.value.code == code
     assert capsys.readouterr().err.endswith(": the journal cannot be used\n")
+
+
+def test_the_kernel_takes_nodes_and_the_page_before_the_other_daemons() -> None:
+    exposed = [unit.stem for unit in UNITS if "\nOOMScoreAdjust=-" not in unit.read_text(encoding="utf-8")]
+    assert exposed == ["odyssey-web"]
