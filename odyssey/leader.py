@@ -175,7 +175,7 @@ class Leader:
         self.decider = Decider(engine, view, questions, hub, leadership, images, couriers, limits.settle_interval)
         self.scaler = Scaler(engine, view, questions, hub, self.events)
         self.works += [self.decider.run, self.scaler.run, leadership.run, naming.run, Briefs(view, questions).run]
-        self.works += [lambda: couriers.run(halt), lambda: images.run(halt)]
+        self.works.append(lambda: images.run(halt))
         self.works.append(Homes(view, hub, engine, limits.settle_interval).run)
 
     def _wire_answers(self) -> None:
@@ -196,7 +196,7 @@ class Leader:
         scaling = Scaling(self.scaler, self.decider, questions)
         views = Views(hub, engine, questions, self.events, alarms, scaling, self.decider, self.roles)
         offers = Offers(self.store, view, questions, engine, config.limits.settle_interval)
-        self.works += [views.lookout.run, offers.run]
+        self.works += [views.lookout.run, offers.run, lambda: self.couriers.run(self.halt, offers.undecided)]
         secrets = Secrets(view, questions, self.couriers, calls, self.calls, offers)
         self.parts += [
             calls, secrets, alarms, self.bus, cabling, self.queries,

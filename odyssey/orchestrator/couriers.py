@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -38,26 +38,27 @@ class Couriers:
         self._interval = interval
         self._running = asyncio.Semaphore(AT_ONCE)
 
-    async def run(self, halt: Halt) -> None:
-        """Loop until cancelled."""
+    async def run(self, halt: Halt, undecided: Callable[[], frozenset[str]]) -> None:
+        """Loop until cancelled. Nothing is forgotten of secrets that are `undecided`."""
         loop, seen, looked = asyncio.get_running_loop(), None, 0.0
         while True:
-            now = self._view.index, self._questions.present()
+            now = self._view.index, self._questions.present(), undecided()
             if not halt.why() and (now != seen or loop.time() - looked >= LOOK_SECONDS):
                 try:
-                    seen, looked = (now if await self.once() else None), loop.time()
+                    seen, looked = (now if await self.once(undecided) else None), loop.time()
                 except Exception as error:  # the loop must outlive whatever one round meets
                     loop_failed("Couriers.run", error)
             await asyncio.sleep(self._interval)
 
-    async def once(self) -> bool:
+    async def once(self, undecided: Callable[[], frozenset[str]]) -> bool:
         """Run all errands that there are now; False if one has to be run again."""
         if not self._view.state().secrets:
             return True
         held = await self.held(self._questions.agents())
         snapshot = self._view.snapshot({}, self._questions.present(), {})
-        done = await asyncio.gather(*(self._run(errand) for errand in errands(snapshot, held)))
-        return all(done)
+        spared = undecided()  # two that are set at once have the same number, so the later one looks old
+        due = (one for one in errands(snapshot, held) if isinstance(one, Bring) or one.secret not in spared)
+        return all(await asyncio.gather(*map(self._run, due)))
 
     async def provide(self, starting: Mapping[str, Iterable[Mapping[str, Any]]]) -> None:
         """See that hosts have the secrets of the nodes (specifications) that they are about to start.

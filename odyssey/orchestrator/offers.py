@@ -15,6 +15,7 @@ from weakref import WeakValueDictionary
 
 from odyssey.model.naming import secret_document
 from odyssey.model.secrets import number
+from odyssey.orchestrator.calls import concerns
 from odyssey.orchestrator.engine import Engine
 from odyssey.orchestrator.questions import Questions, each
 from odyssey.state.store import Set, Store, StoreError
@@ -33,7 +34,7 @@ class Offers:
         self._questions = questions
         self._engine = engine
         self._interval = interval
-        self._open: list[str] = []
+        self._open: list[tuple[str, str]] = []
         self._idle: set[str] = set()
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
@@ -41,23 +42,31 @@ class Offers:
     async def making(self, secret: str, version: str, call: str, hosts: Iterable[str]) -> AsyncIterator[None]:
         """The block in which hosts get a version, and its call is made. Raises StoreError."""
         key = f"{PREFIX}{secret}/{version}"
-        self._open.append(key)
+        self._open.append((call, secret))
         self._idle.discard(key)
         refused = False
         try:
             async with self._turns.setdefault(key, asyncio.Lock()):
                 before = await self._store.get(key)
-                told = sorted({*hosts, *(before.value["hosts"] if before else ())})
-                await self._store.commit(Set(key, {"call": call, "hosts": told, "store": self._view.incarnation}))
+                there = self._questions.agents().intersection(hosts)  # notes for others would pile up
+                told = sorted({*there, *(before.value["hosts"] if before else ())})
+                await self._store.commit(Set(key, {"hosts": told, "store": self._view.incarnation}))
             yield
         except RpcError as error:
             refused = error.code in ("refused", "busy")
             raise
         finally:
-            self._open.remove(key)
+            self._open.remove((call, secret))
             if refused:
                 self._idle.add(key)
                 await self._look(key)
+
+    def undecided(self) -> frozenset[str]:
+        """The secrets that somebody is setting: any version that hosts have may be the one that is decided."""
+        works = [one for one in self._engine.works if one.call.request.get("SYSServiceID") == "setSecret"]
+        decided = {one.call.id for one in works if one.watches}
+        calls = (*self._open, *((one.call.id, concerns(one.call.request)) for one in works))
+        return frozenset(secret for call, secret in calls if call not in decided)
 
     async def run(self) -> None:
         """Loop until cancelled."""
@@ -76,7 +85,7 @@ class Offers:
             hosts, known = note.value["hosts"], self._view.state().secrets.get(secret)
             if (known and known.number >= number(version)) or note.value["store"] != self._view.incarnation:
                 hosts = []  # the couriers see to it, or settling has
-            elif key in self._open or self._may_be_decided(secret, note.value["call"]):
+            elif self._may_be_decided(secret):
                 self._idle.discard(key)
             elif key in self._idle:
                 hosts = await self._take_back(secret, version, hosts)
@@ -88,13 +97,21 @@ class Offers:
             elif hosts != note.value["hosts"]:
                 await self._store.commit(Set(key, {**note.value, "hosts": hosts}))
 
-    def _may_be_decided(self, secret: str, call: str) -> bool:
-        running = any(work.call.id == call for work in self._engine.works)
-        return running or any(secret_document(secret) in one.changes for one in self._view.unfinished())
+    def _may_be_decided(self, secret: str) -> bool:
+        open_ = any(secret_document(secret) in one.changes for one in self._view.unfinished())
+        return open_ or secret in self.undecided()
 
     async def _take_back(self, secret: str, version: str, hosts: list[str]) -> list[str]:
-        """Returns the hosts of the cluster that may still have it."""
-        asked, there = {"secret": secret, "versions": [version]}, self._questions.agents().intersection(hosts)
-        answers = await each(there, lambda host: self._questions.try_ask(host, "forget_secret", asked))
+        """Returns the hosts of the cluster that have to be asked again."""
+        known = self._view.state().secrets.get(secret)
+
+        async def forget(host: str) -> object:
+            if known is not None and not known.removed:
+                told = await self._questions.try_ask(host, "secrets", {})
+                if told is None or known.version not in told["versions"].get(secret, ()):
+                    return told  # it may have been decided after this store was copied, and be the only value
+            return await self._questions.try_ask(host, "forget_secret", {"secret": secret, "versions": [version]})
+
+        answers = await each(self._questions.agents().intersection(hosts), forget)
         inventory = self._view.state().inventory
         return [host for host in hosts if answers.get(host) is None and inventory and host in inventory.hosts]
