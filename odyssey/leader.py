@@ -20,7 +20,7 @@ from odyssey.api.events import EventQueries
 from odyssey.api.fabric import Fabric
 from odyssey.api.figures import Figures
 from odyssey.api.forwarding import forwarding
-from odyssey.api.handler import Api, Joining, ServiceCalls
+from odyssey.api.handler import Aborting, Api, Joining, ServiceCalls
 from odyssey.api.images import Images as ImageQueries
 from odyssey.api.inside import Inside
 from odyssey.api.names import Names
@@ -202,7 +202,7 @@ class Leader:
             calls, secrets, alarms, self.bus, cabling, self.queries,
             Fabric(view, questions, alarms, engine.seen), EventQueries(self.events),
             ImageQueries(view, questions, self.images, engine), Deciding(self.decider, self.events), scaling, views,
-            Names(view, self.naming),
+            Names(view, self.naming), Aborting(engine, self.roles, self.audit.recorder),
         ]  # fmt: skip
         alarms.sources += [self.naming.alarms, self.images.alarms, self.decider.alarms]
         alarms.sources.append(lambda: failure_alarm(config.name, self.process.failures.recent()))

@@ -24,7 +24,7 @@ OWN_RECORDS = frozenset({
     "certificate.renew", "session.create", "session.open", "session.close", "session.end", "store.doubt",
     "store.settle", "login.end", "machine.token", "call.abort",
 })  # fmt: skip
-"""They put their record into the commit that does the deed; of a link that is its sign-in."""
+"""They write their own record, most in the commit that does the deed; of a link that is its sign-in."""
 _ON = ("platform", "network", "node", "switch", "host", "role", "name", "subject", "id")
 _TOLD = ("user", "entrypoint", "to", "path", "image", "upload", "part", "backup", "reason")
 """No other parameter is recorded: it may be a secret."""

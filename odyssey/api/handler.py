@@ -74,27 +74,37 @@ class ServiceCalls:
         with storing():
             return await self._engine.submit(params, f"{peer.role}/{peer.name}", asked.progress, may_hear_of)
 
+    def authorise(self, peer: Caller, permission: Permission) -> None:
+        """Raise Forbidden unless `peer` has the permission."""
+        authorise(peer, permission, self._roles)
+
+
+class Aborting:
+    """Ends service calls."""
+
+    def __init__(self, engine: Engine, roles: tuple[AccessRole, ...], recorder: Recorder) -> None:
+        self._engine = engine
+        self._roles = roles
+        self._recorder = recorder
+
     @answers("call.abort", "itself", effect="changes")
     async def abort(self, asked: Asked) -> Answer:
         """Let a call fail that waits for images. Who may make that call needs no further right."""
         name = asked.params["id"]
         work = next((one for one in self._engine.works if one.call.id == name and not one.own), None)
         if work is None or not self._may_make(asked.peer, work.call.request):
-            self.authorise(asked.peer, Permission("call.abort"))
+            authorise(asked.peer, Permission("call.abort"), self._roles)
         if work is None:
             raise RpcError("not_found", f"no call {name} runs (odysseyctl call show {name})")
-        if work.fetching is None or work.fetching.done():
-            ways = "odysseyctl tx abort ends a start or a task, odysseyctl rollout undo an update"
-            raise RpcError("refused", f"call {name} waits for no image; {ways}")
-        work.fetching.set_result(f"aborted by {asked.peer.subject}")
+        async with self._recorder.deed(asked.peer.subject, "call.abort", name, "", wait=True):
+            if work.fetching is None or work.fetching.done():
+                ways = "odysseyctl tx abort ends a start or a task, odysseyctl rollout undo an update"
+                raise RpcError("refused", f"call {name} waits for no image; {ways}")
+            work.fetching.set_result(f"aborted by {asked.peer.subject}")
         return {"id": name}
 
     def _may_make(self, peer: Caller, request: Params) -> bool:
         return permits(peer, _permission(request["SYSServiceID"], request["data"][0]["System"]), self._roles)
-
-    def authorise(self, peer: Caller, permission: Permission) -> None:
-        """Raise Forbidden unless `peer` has the permission."""
-        authorise(peer, permission, self._roles)
 
 
 class Joining:

@@ -18,6 +18,7 @@ from odyssey.orchestrator.steps import StepRunner
 from rdmp.participant import Refused
 from rdmp.rpc import RpcError
 from tests.integration.orchestra import HOSTS, INVENTORY, Orchestra, Recorder
+from tests.integration.test_audit import listed
 from tests.integration.test_orchestrator_roles import somebody
 from tests.integration.test_placement import TAG, apply, behind_a_registry, hosts, scale
 from tests.unit.planning.worlds import network, opening, platform
@@ -225,6 +226,7 @@ async def test_a_stalled_pull_is_ended(orchestra: Orchestra, monkeypatch: pytest
         await orchestra.ask("call.abort", id="slow")
         answer = await call
         assert "aborted by operator/" in answer["error"]["message"] and not answer["transactions"]
+        await until(lambda: listed(orchestra, "--service", "call.abort", "--on", "slow", "--result", "done"))
         assert (await later)["state"] == "done"
     finally:
         gate.set()
