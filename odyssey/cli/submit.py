@@ -315,6 +315,9 @@ def require_done(answer: Mapping[str, Any], *, resizes: bool = False) -> None:
         advice += f" ({error['undo'].get('message')})"
     elif kept and resizes:  # the count is stored with the first nodes that come or go
         advice += " If that has set the new count (odysseyctl network ls), odysseyd goes on trying to reach it."
+    elif kept and answer.get("trigger", {}).get("reason") == "addPlatform":
+        advice += " odysseyd goes on towards this document, also with what it takes away."
+        advice += " If it is wrong, apply the right one now."
     if error.get("code") == "undone":
         raise Failure(error["message"], code, advice=_after_an_update(error))
     raise Failure(

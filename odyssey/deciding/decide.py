@@ -56,6 +56,7 @@ from odyssey.planning.goals import (
 from odyssey.planning.revise import departed
 from odyssey.planning.targets import coming_back, may_serve
 from odyssey.planning.touched import ahead
+from odyssey.planning.watching import has_its_nodes
 from rdmp.texts import plural
 
 STEADY_SECONDS = 1.0
@@ -478,8 +479,7 @@ def _closed(outlook: Outlook) -> Iterator[Decision]:
     for name, platform in state.wanted.items():
         keys = [network.key for network in state.platforms[name].networks.values()] if name in state.platforms else []
         held = {platform_document(name), *map(network_document, keys)}
-        staying = (key for key in keys if key.partition("/")[2] in platform.networks)
-        whole = all(len(state.admitted(key)) >= state.networks[key].count for key in staying)
+        whole = has_its_nodes(state, platform)
         if not keys or not whole or any(state.rollout(key).state != DONE for key in keys) or held & state.reserved:
             continue
         if departed(state, platform):

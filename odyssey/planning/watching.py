@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from odyssey.model.hosts import DRAINING
 from odyssey.model.places import called, hosts_in
+from odyssey.model.platform import Platform
 from odyssey.model.revisions import DONE, FAILED, PAUSED
 from odyssey.model.roster import Roster
 from odyssey.model.snapshot import Snapshot
@@ -105,11 +106,21 @@ def left_open(snapshot: Snapshot, why: Mapping[str, Wait] | None = None) -> dict
     return found
 
 
+def has_its_nodes(snapshot: Snapshot, wanted: Platform) -> bool:
+    """Whether the rest of a document can follow: no node is missing, and none with data would go for a lower `max`."""
+    stored = snapshot.networks
+    counts = ((one, stored[one.key].count) for one in wanted.networks.values() if one.key in stored)
+    return all(
+        len(snapshot.admitted(one.key)) >= count and not (one.own_paths and count > one.scale.max)
+        for one, count in counts
+    )
+
+
 def _lacks(snapshot: Snapshot, platform: str) -> bool:
-    """Whether what is to be closed waits for nodes that are missing, and for no update."""
-    keys = [one.key for one in snapshot.wanted[platform].networks.values() if one.key in snapshot.networks]
-    short = any(len(snapshot.admitted(key)) < snapshot.networks[key].count for key in keys)
-    return short and not any(snapshot.rollout(key).active for key in keys)
+    """Whether what is to be closed waits for the right number of nodes, and for no update."""
+    wanted = snapshot.wanted[platform]
+    updates = any(snapshot.rollout(one.key).active for one in wanted.networks.values())
+    return not (updates or has_its_nodes(snapshot, wanted))
 
 
 def _departs(snapshot: Snapshot, platform: str) -> bool:

@@ -94,7 +94,7 @@ class ApplyGoal(Goal):
         first = meanwhile if moves or rolling else wanted
         # What is left to close is remembered from the first step to the last, or nobody would go on after a crash.
         owed = wanted if first.document != wanted.document else None
-        with _keeping_the_first(builder, keys_of(wanted)):
+        with _keeping_the_first(builder, keys_of(wanted), leaving):
             store_platform(builder, first, wanted, later=owed, gaining=gaining)
         _recall(builder)
         # The order follows the dependencies of both documents: those that go still bind nodes that run.
@@ -268,13 +268,15 @@ def _require_possible(now: Snapshot, wanted: Platform, excused: Container[Fault]
 
 
 @contextmanager
-def _keeping_the_first(builder: Builder, keys: Iterable[str]) -> Iterator[None]:
+def _keeping_the_first(builder: Builder, keys: Iterable[str], leaving: Iterable[Network]) -> Iterator[None]:
     """Let a block store no lower count alone: that gives up whichever node with a volume is away or goes next.
 
     Where one is away the highest are withdrawn at once, else the count waits for their turn: the apply may fail before.
     On a way back those go that have come since, whatever their numbers.
+    Networks that are `leaving` wait for their turn too: what takes their place may never start.
     """
-    counts, kept = builder.counts, {}
+    counts = builder.counts
+    kept = {one.key: builder.now.networks[one.key].count for one in leaving if builder.now.admitted(one.key)}
     for key in keys:
         state = builder.now.networks.get(key)
         if key in builder.lineups:

@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from odyssey.cli.exits import Failure
+from odyssey.cli.submit import require_done
 from tests.unit.cli.conftest import Ctl
 from tests.unit.cli.fake import Call, FakeDaemon, RpcFault
 from tests.unit.cli.test_questions import NETWORK, NODE, TX
@@ -257,6 +259,10 @@ def test_a_failed_call_tells_what_stays_and_how_to_go_on(ctl: Ctl, daemon: FakeD
     assert "Committed and kept: c.1." in result.stderr
     assert "--id x" in result.stderr
     assert "if you change it or its document, without --id" in result.stderr
+    assert "towards this document" not in result.stderr
+    with pytest.raises(Failure) as apply:
+        require_done({**DONE, "id": "x", "state": "failed", "error": error, "trigger": {"reason": "addPlatform"}})
+    assert "odysseyd goes on towards this document" in str(apply.value.advice)
 
 
 @pytest.mark.parametrize(("kept", "undone", "told"), [([TX], False, True), ([TX], True, False), ([], False, False)])

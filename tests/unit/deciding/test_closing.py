@@ -123,3 +123,29 @@ def test_or_told_while_its_nodes_do_not_start(cluster: Cluster, broken: str) -> 
     watch = cluster.world.reach(RestartGoal("shop", "db", 1)).steps[-1]
     cluster.settle()
     assert isinstance(watch, WatchStep) and stands(cluster.world.state, watch, {})[0].over
+
+
+def failed_beside_a_database(**networks: Any) -> Cluster:
+    """An apply that closes a port has ended after its first step, and its new network does not start."""
+    cluster = Cluster(running(platform({"db": network(1, count=3, stateful={"volume": "/data"}, peers=opening(1))})))
+    state, document = cluster.world.state, platform({"new": network(2, count=1), **networks})
+    cluster.world.carry_out(plan(state, apply_platform(document).goal(state)).steps[0])
+    cluster.breaks = lambda _: True
+    cluster.go(5)
+    cluster.breaks, cluster.tries = lambda _: False, {}
+    return cluster
+
+
+def test_a_network_that_a_failed_apply_drops_serves_until_the_others_do() -> None:
+    cluster = failed_beside_a_database()
+    assert len(cluster.world.state.admitted("shop/db")) == 3
+    cluster.settle()
+    assert set(cluster.world.state.networks) == {"shop/new"}
+
+
+def test_the_closing_takes_no_node_with_a_volume_from_a_network_that_stays() -> None:
+    fewer = network(1, stateful={"volume": "/data"}) | {"scale": {"min": 1, "max": 1}}
+    cluster = failed_beside_a_database(db=fewer)
+    cluster.settle()
+    assert len(cluster.world.state.admitted("shop/db")) == 3
+    assert left_open(cluster.world.state) == {"shop": ["the old peers of db"]}
