@@ -112,9 +112,10 @@ def import_(app: App, /, **options: Any) -> None:
 
 
 @platform.command("ls")
-def list_platforms(app: App) -> None:
+@click.option("--platform", shell_complete=known_names("platform"), help="Only this platform.")
+def list_platforms(app: App, platform: str | None) -> None:
     """List the platforms."""
-    answer = app.answer("platform.list")
+    answer = app.answer("platform.list", {"platform": platform})
     app.out.table(_PLATFORMS, answer["platforms"], "there is no platform (odysseyctl platform apply FILE)")
 
 

@@ -47,11 +47,11 @@ def rollout() -> None:
 
 @rollout.command()
 @click.argument("network_name", metavar="[NETWORK]", required=False, shell_complete=known_names("network"))
-def status(app: App, network_name: str | None) -> None:
+@click.option("--platform", shell_complete=known_names("platform"), help="Without NETWORK: those of this platform.")
+def status(app: App, network_name: str | None, platform: str | None) -> None:
     """Tell how far the nodes of NETWORK, or of all, are what is wanted, and what that waits for."""
     if network_name is None:
-        answer = app.ask("rollout.list", {})
-        app.out.answer(answer)
+        answer = app.answer("rollout.list", {"platform": platform})
         rows = [
             {**one, "state": _state(one), "reason": _first(one), "serve": _serve(one)} for one in answer["rollouts"]
         ]

@@ -305,3 +305,10 @@ def test_there_is_no_lab_where_the_sources_are_installed(monkeypatch: pytest.Mon
     monkeypatch.setattr("odyssey.cli.program._LAB", tmp_path / "commands.py")
     assert "\n  lab " not in run("--help").stdout
     assert run("lab", "up").exit_code == 2
+
+
+@pytest.mark.parametrize(("line", "method"), [("platform ls", "platform.list"), ("rollout status", "rollout.list")])
+def test_a_list_has_the_option_that_its_refusal_advises(ctl: Ctl, daemon: FakeDaemon, line: str, method: str) -> None:
+    daemon.answers[method] = {"platforms": [], "rollouts": []}
+    assert ctl(*line.split(), "--platform", "shop").exit_code == 0
+    assert daemon.calls == [(method, {"platform": "shop"})]
