@@ -179,7 +179,9 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     serving = {member for member in admitted if member.serves and (member.proven or member.verdict is Kind.LEAVE)}
     room = len(serving) - (terms.count - terms.unavailable)
     old = {member for member in leave if member.revision != terms.wanted and not member.displaced}
-    if len(leave) == len(old) <= terms.spared:  # none of them goes, so new ones that are too many need not wait
+    # An old one that has come for a displaced canary makes room for that one to go, not for another old one.
+    spared = terms.spared + sum(one.displaced and one.revision == terms.wanted for one in leave if terms.canary)
+    if len(leave) == len(old) <= spared:  # none of them goes, so new ones that are too many need not wait
         leave = ()
     names: list[str] = []
     proving = terms.paused and terms.count and any(member.revision == terms.wanted for member in keep)
@@ -191,7 +193,7 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     if terms.in_order and len(admitted) > terms.count:  # a lower one that stopped now would not come back
         leave, surplus = (), [*reversed(admitted[terms.count :])]
     for member in (*sorted(leave, key=lambda one: (one.serves, not one.presumed)), *(() if leave else surplus)):
-        if not member.known or (member in old and len(old) <= terms.spared):
+        if not member.known or (member in old and len(old) <= spared):
             continue
         if member in serving:
             if room <= 0:

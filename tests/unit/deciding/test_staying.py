@@ -128,3 +128,13 @@ def test_old_nodes_leave_their_host_while_an_update_is_undecided(state: str, tro
     assert "h3" not in left(cluster.world).values()
     assert (serving(cluster), cluster.world.state.rollout("shop/app").state) == ([1, 1, 1, 2], state)
     assert trouble is cut_off or (cluster.least, cluster.most) == (4, 5)
+
+
+@pytest.mark.parametrize("count", [1, 2, 4])
+def test_a_canary_leaves_its_host_and_no_old_node_in_its_place(count: int) -> None:
+    cluster = on_trial(1, count)
+    before = serving(cluster)
+    (host,) = (node.host for node in cluster.world.state.admitted("shop/app") if node.revision == 2)
+    cluster.world.reach(HostGoal(host, "draining"))
+    assert not cluster.go(15).goals
+    assert host not in left(cluster.world).values() and serving(cluster) == before
