@@ -9,19 +9,22 @@ can, made up for at the next start where it cannot.
 from __future__ import annotations
 
 import heapq
+import logging
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from odyssey.state.audit import account
-from odyssey.state.store import Conflict, Set, Store
+from odyssey.state.newer import DECIDING, newer_fields
+from odyssey.state.store import NEWEST_SCHEMA, SCHEMA_VERSION, Conflict, Meta, Set, Store
 from odyssey.state.view import Entry, StateView
 from rdmp.decisionlog import DecisionLog
 from rdmp.events import NewEvent
 from rdmp.moment import rfc3339
 from rdmp.records import Decision, TxProgress, TxRecord
 
+_log = logging.getLogger(__name__)
 TX = "tx/"
 STATE = "state/"
 FOLD = "fold"
@@ -48,6 +51,7 @@ class StoreDecisionLog(DecisionLog):
         self._notes: dict[str, Sequence[Mapping[str, Any]]] = {}
         self._seq = 0
         self._position = 0
+        self._newer: set[str] = set()
 
     async def load(self) -> None:
         """Read everything, also anew, and fold what a crash kept from being folded."""
@@ -74,6 +78,24 @@ class StoreDecisionLog(DecisionLog):
             await self._store.commit(None, self._fold(entry))
             self._position = entry.position or 0
             self._view.apply(self._position, entry.record.changes)
+        if schema := self._schema():
+            await self._store.commit(None, schema)
+
+    def _schema(self, cause: TxRecord | None = None) -> list[Meta]:
+        """The step that gives the store the version which its state needs, however open transactions end.
+
+        Commit it before anything is awaited. A high version is set anew each time: a lower one may be on its way.
+        """
+        if cause is not None and not any(key.startswith(DECIDING) for key in cause.changes):
+            return []
+        stored, meta = self._view.documents, self._store.meta
+        coming = (one.changes for one in self._view.unfinished() if one.state == "preparing")
+        newer = {field for changes in (stored, *coming) for field in newer_fields(changes, stored)}
+        schema = NEWEST_SCHEMA if newer else SCHEMA_VERSION
+        if newer != self._newer:
+            _log.info("the store needs schema version %d: %s", schema, ", ".join(sorted(newer)[:10]) or "nothing newer")
+            self._newer = newer
+        return [replace(meta, schema=schema)] if newer or meta.schema > schema else []
 
     @property
     def seq(self) -> int:
@@ -98,7 +120,7 @@ class StoreDecisionLog(DecisionLog):
         created = Entry(replace(record, seq=self._seq, revision=1), None, utc_now())
         self._view.put(created)
         try:
-            await self._store.commit(Set(TX + record.id, created.document(), expect=0))
+            await self._store.commit(Set(TX + record.id, created.document(), expect=0), self._schema(record))
         except BaseException:
             self._view.drop(record.id)
             raise
@@ -134,6 +156,8 @@ class StoreDecisionLog(DecisionLog):
         written = await self._write(entry, revision, (), durable=False)
         if finished and not found.record.finished:
             heapq.heappush(self._finished, (record.seq, tx))
+            if schema := self._schema(record):
+                await self._store.commit(None, schema, durable=False)
             await self._trim()
         return written
 

@@ -42,7 +42,7 @@ async def migrate(store: Store, backups: Backups, name: str) -> None:
         raise StoreError(text) from error
     before: Documents = {one.key: one.value for one in await store.list("")}
     after = before
-    for version in range(found + 1, SCHEMA_VERSION + 1):
+    for version in sorted(one for one in STEPS if one > found):
         after = STEPS[version](after)
     changes = [Set(key, after.get(key)) for key in sorted({*before, *after}) if before.get(key) != after.get(key)]
     text = f"from schema version {found} to {SCHEMA_VERSION}; {path} is the store as it was"

@@ -18,6 +18,8 @@ from odyssey.state.chain import Account, AuditHead, AuditRow
 from rdmp.events import Event, NewEvent
 
 SCHEMA_VERSION = 2
+NEWEST_SCHEMA = 3
+"""The version of a store for as long as it has fields of `odyssey.state.newer`."""
 RESTORED = "restored"
 """Key of the document that stands while the store may know less than the members do."""
 EPOCH_LEAP = 1024
@@ -98,7 +100,7 @@ class TlsServer:
 
 @dataclass(frozen=True, slots=True)
 class Meta:
-    """Which history a store holds. As a step of a commit it is set: by a migration, or by a restore.
+    """Which history a store holds. As a step of a commit it is set: by a migration, a restore, or newer fields.
 
     `schema` is the version of the documents. A store that is restored gets a new `incarnation`.
     """
@@ -298,8 +300,8 @@ def beyond_their_half(unrated: Iterable[tuple[int, int]], kept: int, size: int) 
 
 def check_schema(found: int) -> None:
     """Raise StoreUnusableError if documents of this schema version are newer than this program."""
-    if found > SCHEMA_VERSION:
+    if found > NEWEST_SCHEMA:
         raise StoreUnusableError(
-            f"the store has schema version {found}, this odysseyd knows {SCHEMA_VERSION}; "
+            f"the store has schema version {found}, this odysseyd knows {NEWEST_SCHEMA}; "
             "start a newer odysseyd, or import the backup made before the upgrade"
         )

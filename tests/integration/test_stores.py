@@ -18,6 +18,7 @@ from odyssey.state.chain import Account, AuditHead
 from odyssey.state.eventlog import StoreEventLog
 from odyssey.state.retention import Retention
 from odyssey.state.store import (
+    NEWEST_SCHEMA,
     SCHEMA_VERSION,
     Conflict,
     Holder,
@@ -181,8 +182,23 @@ async def test_a_second_leader_is_refused(stores: Stores, store: Store) -> None:
 async def test_a_newer_schema_is_refused_with_both_versions(stores: Stores, store: Store) -> None:
     await store.commit(None, [replace(store.meta, schema=99)])
     await store.close()
-    with pytest.raises(StoreUnusableError, match=f"version 99, this odysseyd knows {SCHEMA_VERSION}"):
+    with pytest.raises(StoreUnusableError, match=f"version 99, this odysseyd knows {NEWEST_SCHEMA}"):
         await stores.opened()
+
+
+async def test_a_schema_that_was_lowered_lets_the_release_before_in_again(
+    stores: Stores, store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for schema in (NEWEST_SCHEMA, SCHEMA_VERSION):
+        await store.commit(None, [replace(store.meta, schema=schema)])
+    monkeypatch.setattr("odyssey.state.store.NEWEST_SCHEMA", SCHEMA_VERSION)
+    async with asyncio.timeout(PATIENCE):
+        while True:
+            try:
+                await stores.opened()
+                return
+            except StoreUnusableError:
+                await asyncio.sleep(0.5)
 
 
 async def test_a_bad_commit_fails_whole_and_alone(store: Store) -> None:

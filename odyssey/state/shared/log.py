@@ -97,12 +97,14 @@ class Log:
 
     def _apply(self, entry: Entry) -> None:
         if entry.body != EMPTY:
-            torn = self.replica.torn
+            torn, schema = self.replica.torn, self.replica.meta.schema
             try:
                 self.replica.apply(entry.body, entry.position)
             except (ValueError, TypeError) as error:
                 raise _damaged(f"entry {entry.n} cannot be read: {error}") from error
             self.changed = entry.position
+            if self.replica.meta.schema < schema:  # only a snapshot takes an older release past the entries before
+                self._grown += max(self._saved_size, self.SNAPSHOT_SIZE)
             if torn and not self.replica.torn:
                 self.imported = self.replica.meta.epoch
                 if self.imported > self._lost_epoch:

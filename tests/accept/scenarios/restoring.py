@@ -17,7 +17,7 @@ from lab import Lab, bootstrap, netns
 from lab.daemons import ROOT, script
 from lab.demo.world import SETTLE_TIMEOUT, until
 from odyssey.config import Config
-from odyssey.state.store import SCHEMA_VERSION
+from odyssey.state.store import NEWEST_SCHEMA, SCHEMA_VERSION
 from rdmp.settings import load
 from tests.accept.plane import Plane, StateScenario, configure, run_from
 from tests.accept.scenario import Note, Options
@@ -116,15 +116,15 @@ class Upgrade(StateScenario):
         plane.check(len(kept) == 1, f"backups before the migration: {kept}")
         await plane.stop("o1")
         old = await _odysseyd(plane)
-        named = f"schema version {SCHEMA_VERSION + 1}, this odysseyd knows {SCHEMA_VERSION}" in old.stderr
+        named = f"schema version {NEWEST_SCHEMA + 1}, this odysseyd knows {NEWEST_SCHEMA}" in old.stderr
         plane.check(old.returncode == 78 and named, f"the release before: {old}")
         await plane.restart("o1")
 
     def _next_release(self, lab: Lab) -> Path:
-        tree, version = lab.settings.directory / "next", SCHEMA_VERSION + 1
+        tree, version = lab.settings.directory / "next", NEWEST_SCHEMA + 1
         shutil.copytree(ROOT / "odyssey", tree / "odyssey", dirs_exist_ok=True)
         step = f"STEPS[{version}] = lambda documents: {{**documents, 'state/migrated': {{}}}}"
-        for module, line in (("store", f"SCHEMA_VERSION = {version}"), ("migrations", step)):
+        for module, line in (("store", f"SCHEMA_VERSION = NEWEST_SCHEMA = {version}"), ("migrations", step)):
             with (tree / f"odyssey/state/{module}.py").open("a") as file:
                 print(line, file=file)
         return tree
