@@ -33,12 +33,15 @@ def still_wanted(store: Snapshot, now: Snapshot, key: str, agents: Mapping[str, 
     draining = {node.name: str(node.address) for node in now.draining(key) if node.name not in leaving}
     stopped = _stopped(now, key, agents)
     lost = {node.name for node in now.left_behind(key)}
+    # A node stands by between its start and its admission. Where the network keeps no spare ones, nothing else does.
+    spares = (network := now.network(key)) is None or network.scale.standby
+    started = [node.name for node in now.standby(key) if not spares]
     found = {}
     for name in sorted({*wanted, *draining} - {node.name for node in now.admitted(key)}):
         if (home := now.home_of(key, name)) is None:
             continue
         away = home not in agents or (name in lost and name not in now.nodes)  # also after `host rm --lost` it waits
-        if away or name in (*draining, *stopped, *agents.get(home, Member()).starting):
+        if away or name in (*draining, *stopped, *started, *agents.get(home, Member()).starting):
             found[name] = draining.get(name) or wanted[name]
     return found
 

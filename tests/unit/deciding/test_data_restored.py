@@ -155,3 +155,15 @@ def test_a_new_shared_volume_is_no_old_copy() -> None:
     shop.lose("h2")
     shop.do(scale(1), new=True)
     assert home(shop.state, SHARE.node) == "h3"
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_node_stays_wanted_that_has_started_anew_and_is_not_admitted_yet(shared: bool) -> None:
+    (shop := Shop(shared=shared)).do(scale(0))
+    shop.restore(adopt=False)
+    shop.cluster.go(1)
+    assert shop.state.standby(DB)
+    shop.restore()
+    assert shop.state.networks[DB].count == 1
+    shop.cluster.go(6)
+    assert [node.name for node in shop.state.admitted(DB)] == ["shop-db-1"]
