@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
 from odyssey.model.faults import fault, network_path
@@ -18,8 +18,11 @@ from odyssey.planning.volumes import covered, is_old, known_volumes
 from schemas import Fault
 
 
-def require_data(now: Snapshot, new: Network, *, may_be_new: bool) -> None:
-    """Raise PlanRefused if nodes that are made of `new` would miss what they have, or not start at all."""
+def require_data(now: Snapshot, new: Network, emptied: Iterable[str], *, may_be_new: bool) -> None:
+    """Raise PlanRefused if nodes that are made of `new` would miss what they have, or not start at all.
+
+    `may_be_new` also gives up the data of the nodes `emptied`. Who says it means one or the other, so not both at once.
+    """
     old = now.made(new.key, now.rollout(new.key).safe)
     if old is None or not _folders(old):
         return
@@ -27,8 +30,15 @@ def require_data(now: Snapshot, new: Network, *, may_be_new: bool) -> None:
     nodes = standing.union(now.homes().get(new.key, ()))
     has = {name for (host, name), one in known_volumes(now).items() if one.node in nodes and not is_old(now, host, one)}
     faults = list(_all_exchanged(old, new, standing, has))
-    if nodes and not may_be_new:
-        faults += _by_image(now, replace(old, image_id=image_of(old, now)), new, nodes, has)
+    changed = list(_by_image(now, replace(old, image_id=image_of(old, now)), new, nodes, has)) if nodes else []
+    if not may_be_new:
+        faults += changed
+    elif changed and (names := listed(emptied)):
+        expected = (
+            f"no change of a VOLUME while data is out of reach, for --new-volume would also let {names} begin empty: "
+            "first bring that back, or give it up by an apply with the image from before"
+        )
+        faults.append(fault(network_path(new.name, "image"), new.image, expected))
     if faults:
         raise PlanRefused(*faults)
 

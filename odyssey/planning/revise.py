@@ -3,14 +3,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
 from math import inf
 from typing import Any
 
 from odyssey.model.faults import by_path, fault, network_path
 from odyssey.model.inventory import L4Port
-from odyssey.model.naming import revision_document, rollout_document
+from odyssey.model.naming import node_name, revision_document, rollout_document
 from odyssey.model.platform import Network, Platform
 from odyssey.model.revisions import BAD, CANARY, DONE, FAILED, GOOD, RUNNING, Revision, Rollout, in_short, template_of
 from odyssey.model.snapshot import Snapshot
@@ -21,7 +21,9 @@ from odyssey.planning.images import image_of, is_shared, known_images, loaded_im
 from odyssey.planning.operations import Draft, listed
 from odyssey.planning.secrets import versions
 from odyssey.planning.steps import PlanRefused
+from odyssey.planning.targets import to_count
 from odyssey.planning.touched import own_revision, require_decided, same_image
+from odyssey.planning.volumes import is_out_of_reach
 from schemas import Fault
 
 KEPT = 10
@@ -51,13 +53,21 @@ def revise(builder: Builder, draft: Draft, platform: Platform, wanted: Platform,
         try:
             if network.key not in builder.revisions and number != builder.now.rollout(network.key).wanted:
                 coming = replace(network, image_id=new.image_id)
-                require_data(builder.now, coming, may_be_new=builder.options.new_volumes)
+                require_data(builder.now, coming, _emptied(builder, wanted), may_be_new=builder.options.new_volumes)
             (_go_back if network.key in builder.revisions else _change)(builder, draft, network, new)
         except PlanRefused as refused:
             faults += refused.faults
         _confirm(builder.now, draft, network.key)
     if faults:
         raise PlanRefused(*by_path(faults))
+
+
+def _emptied(builder: Builder, platform: Platform) -> Iterator[str]:
+    """The nodes that are to start, and can only with a new volume."""
+    for network in (one for one in platform.networks.values() if one.key in builder.counts):
+        for ordinal in to_count(builder.now, network, builder.counts[network.key]).start:
+            if is_out_of_reach(network, name := node_name(network.platform, network.name, ordinal), builder.now):
+                yield name
 
 
 def replaced(now: Snapshot, platform: Platform) -> frozenset[str]:

@@ -23,7 +23,7 @@ from odyssey.planning.goals import (
     plan,
 )
 from odyssey.planning.placement import kept_places
-from odyssey.planning.steps import PlanRefused
+from odyssey.planning.steps import PlanOptions, PlanRefused
 from odyssey.planning.touched import own_revision
 from odyssey.services import Wish
 from tests.unit.deciding.disks import APP, DB, SHARE, home, version
@@ -198,3 +198,19 @@ def test_no_further_node_gets_the_old_image_just_as_the_only_one_starts_with_the
     (shop := Shop(shared=True)).do(release(shop, 2, update={"canary": {"nodes": 1}}), looks=1)
     shop.do(CountGoal("shop", "db", 1, 2, "load"))
     assert images(shop) == [2, 2]
+
+
+def test_to_accept_a_changed_volume_of_an_image_gives_up_no_data_of_a_host_that_is_off() -> None:
+    (shop := Shop()).do(STOP)
+    shop.lose("h1")
+    held = {host: replace(one, declared={"db:1": [], "db:2": ["/a/b"]}) for host, one in shop.state.holdings.items()}
+    state = replace(shop.state, holdings=held)
+    with pytest.raises(PlanRefused, match="would also let shop-db-1 begin empty"):
+        plan(state, release(shop, 2).goal(state), PlanOptions(new_volumes=True))
+
+
+def test_an_apply_that_begins_an_update_makes_a_new_shared_volume() -> None:
+    (shop := Shop(shared=True)).lose("h1")
+    shop.do(release(shop, 2), LoseHostGoal("h1"))
+    shop.do(release(shop, 3), new=True, looks=20)
+    assert images(shop) == [3]
