@@ -236,7 +236,7 @@ class Engine:
         if work.wish.prompt and not work.wish.goal(known := self._known(work, {})).asks_hosts(known):
             return known
         needs = self._view.needs(work.platforms) | work.wish.needs
-        holdings = await work.inquiry.holdings(self._questions, needs, own=work.own)
+        holdings = await work.inquiry.holdings(self._questions, needs, self._precedence.lending(work), own=work.own)
         switches, ports, cabled = await fabric_for(work.wish, self._questions)
         return replace(self._known(work, holdings, switches), ports=ports, cabled=cabled)
 
@@ -389,7 +389,7 @@ class Engine:
                 snapshot = self._commons.in_place_of_holder(work, goal.platform, snapshot)
             return goal, work.as_seen(plan(snapshot, goal, options)), snapshot
         except PlanRefused as refused:
-            if work.inquiry.grant_time():
+            if work.inquiry.grant_time(str(refused)):
                 return await self._plan(work)
             raise RpcError("refused", "the plan is refused", refused.faults) from refused
 

@@ -3,6 +3,9 @@
 
 from __future__ import annotations
 
+import re
+from contextlib import AbstractAsyncContextManager
+
 from odyssey.model.holdings import Holdings, Needs
 from odyssey.orchestrator.questions import Questions
 from odyssey.services import Wish
@@ -14,13 +17,16 @@ class Inquiry:
     def __init__(self) -> None:
         self._silent = self._slow = self._awaited = frozenset[str]()
 
-    async def holdings(self, questions: Questions, needs: Needs, *, own: bool) -> dict[str, Holdings]:
+    async def holdings(
+        self, questions: Questions, needs: Needs, lending: AbstractAsyncContextManager[None], *, own: bool
+    ) -> dict[str, Holdings]:
         """What all hosts have. The slow ones come first, so that the answers of the others are fresh."""
         if own:
             return await questions.holdings_for_many(needs)
         asked = questions.agents()
         if self._slow:
-            held = await questions.holdings(needs, self._slow, patient=True)
+            async with lending:  # no repair waits for them
+                held = await questions.holdings(needs, self._slow, patient=True)
             held |= await questions.holdings(needs, questions.agents() - self._slow)
         else:
             held = await questions.holdings(needs)
@@ -28,8 +34,10 @@ class Inquiry:
         self._slow -= self._silent
         return held
 
-    def grant_time(self) -> bool:
-        """Have patience from now on with those who did not answer; False if each has had that already."""
+    def grant_time(self, refusal: str) -> bool:
+        """Have patience from now on with the silent hosts, if a refusal names one; False if each has had it."""
+        if not any(re.search(rf"\b{re.escape(host)}\b", refusal) for host in self._silent):
+            return False
         new = self._silent - self._awaited
         self._slow |= new
         self._awaited |= new

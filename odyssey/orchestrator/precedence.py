@@ -104,7 +104,7 @@ class Precedence:
         nodes = self._view.state().nodes
         waited = {(name, nodes[name].tx) for name in step.names if name in nodes}
         if not waited <= work.drained:
-            async with self._lending(work):
+            async with self.lending(work):
                 await self._runner.drain(step, work.tell, lost)
             work.drained |= waited
 
@@ -116,7 +116,7 @@ class Precedence:
         if freely := alone and self._is_untouched(work):
             work.forget_nodes()
             work.outdated = True
-        async with self._lending(work, freely=freely):
+        async with self.lending(work, freely=freely):
             aborted = work.fetching = asyncio.get_running_loop().create_future()
             coming = asyncio.create_task(self._runner.fetch(number, step, work.tell), name=f"images {work.call.id}")
             try:
@@ -148,7 +148,7 @@ class Precedence:
         # The start of a node with a volume may be a recovery.
         starts = () if step.passing else step.starts()
         work.abortable = bool(starts) and not any("volumes" in spec for spec in starts)
-        async with self._lending(work, step.objects) if step.stops() else nullcontext():
+        async with self.lending(work, step.objects) if step.stops() else nullcontext():
             try:
                 return await self._runner.transact(tx_id, number, stamped, work.tell, work.own)
             finally:
@@ -176,7 +176,7 @@ class Precedence:
         work.gave_way += 1
         work.tell({"kind": "message", "text": "waiting for a repair: nodes that are lost, ill or missing come first"})
         held = self._locks.held_by(work.call.id)
-        async with self._lending(work):
+        async with self.lending(work):
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._limits.give_way):
                     while not (held.isdisjoint(self._needed) or (one_try and self._locks.was_borrowed(work.call.id))):
@@ -184,9 +184,9 @@ class Precedence:
                         await self._looked.wait()
 
     @asynccontextmanager
-    async def _lending(self, work: Work, keep: Collection[str] = (), *, freely: bool = False) -> AsyncIterator[None]:
+    async def lending(self, work: Work, keep: Collection[str] = (), *, freely: bool = False) -> AsyncIterator[None]:
         """Lend all locks of a call but `keep` during a block; it is `outdated` afterwards if somebody had any."""
-        if work.own:
+        if work.own or work.options.get("dryRun"):  # that may have the id of a call that runs
             yield
             return
         await self._locks.lend(work.call.id, keep, freely=freely)

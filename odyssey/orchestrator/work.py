@@ -57,8 +57,8 @@ class Work:
     placements: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     """Nodes that the plan will start: they take room on their hosts before they exist."""
     avoid: dict[str, str] = field(default_factory=dict)
-    inquiry: Inquiry = field(default_factory=Inquiry)
     """Hosts and standby nodes that the call does without from now on, and why."""
+    inquiry: Inquiry = field(default_factory=Inquiry)
     doing: str = ""
     """The title of the step that it has come to."""
     new: frozenset[str] = frozenset()
