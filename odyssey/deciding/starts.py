@@ -98,7 +98,7 @@ def avoided(outlook: Outlook) -> Iterator[Alarm]:
         sound = {node.host for node in later if node.revision == revision}
         for host in sorted((tried.hosts & state.present) - sound) if sound else ():
             text = f"{key} avoids {host}: a start failed there, and not on {min(sound)}"
-            remedy = f"its image may be damaged on {host} (docs/operations.md, 4); then odysseyctl deciding resume"
+            remedy = f"none if it was chance; if only {host} fails, its image may be damaged (docs/operations.md, 4)"
             yield Alarm(Severity.MINOR, f"host/{host}", f"{text}; last: {shortened(tried.reason)}", remedy)
 
 
