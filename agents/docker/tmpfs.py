@@ -3,6 +3,7 @@
 
 The runc of Debian 12 gives a tmpfs the mode of the folder below it, whatever was asked for. Where there is no folder it
 makes one of 0755, which counts from the second start on (docker/for-linux 138). So that folder gets the mode.
+Docker 29.7 ignores that outside volumes; a runc of its age does not need it.
 """
 
 from __future__ import annotations

@@ -196,4 +196,7 @@ async def test_a_link_leads_the_mode_of_a_tmpfs_into_no_volume(agent: Agent) -> 
     await engine.execute("shop-app-1", ["sh", "-c", made], PATIENCE)
     await set_modes(engine, "shop-app-1", {"/link/own": {}, "/deep": {}, "/other": {}})
     modes = await engine.execute("shop-app-1", ["stat", "-c", "%a", "/data/own", "/plain"], PATIENCE)
-    assert modes.output == "700\n1777\n"
+    own, plain = modes.output.split()
+    assert own == "700"
+    version = await engine.run("tell its version", lambda client: client.version()["Version"])
+    assert plain == "1777" or int(version.split(".")[0]) >= 29, "only Docker 29 skips the root of an archive"
