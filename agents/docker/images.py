@@ -15,11 +15,10 @@ import weakref
 from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import lru_cache, partial
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from agents.docker import layers
 from agents.docker.containers import SANDBOX_IMAGE, WORKLOAD, Listed, Owner
 from agents.docker.engine import DockerEngine, DockerError, Login, require_whole
 from agents.docker.nameless import nameless
@@ -108,10 +107,7 @@ class Images:
         self._uses = Uses(state_dir / "images")
         self._uploads = Uploads(exchange.limits.receiving, exchange.limits.pause)
         self._locks: weakref.WeakValueDictionary[str, asyncio.Lock] = weakref.WeakValueDictionary()
-        self._layers = layers.Layers(engine, exchange)
-        self._files = lru_cache(lambda image: layers.files_of(self._saved(image)))
         exchange.offer(KIND, self._parcel)
-        exchange.offer(layers.KIND, self._stack)
 
     @property
     def address(self) -> str | None:
@@ -171,7 +167,7 @@ class Images:
         reasons: list[Unavailable] = []
         for source in sources:
             try:
-                await self._receive(source, image, tell)
+                await self._exchange.receive(source, f"/{KIND}/{image}", self._load, tell)
                 if (found := await self._engine.image(image)) is not None:
                     require_whole(image[:19], found)
                     return
@@ -181,28 +177,13 @@ class Images:
                 reasons.append(error)
             except DockerError as error:
                 reasons.append(Unavailable(f"{source.host}: {error}"))
-                await self._discard(image)
+                # containerd keeps an image that it could not unpack, which would pass for a whole one from now on.
+                with contextlib.suppress(DockerError):
+                    await self._engine.run(f"remove image {image[:19]}", lambda client: client.remove_image(image))
         text = f"image {image[:19]} could not be had: {'; '.join(map(str, reasons))}"
         if any(reason.busy for reason in reasons):
             raise RpcError("busy", text)
         raise NodeError(text)
-
-    async def _receive(self, source: Source, image: str, tell: Tell) -> None:
-        async with self._layers.turn(source, image, tell) as here:
-            if here:
-                try:
-                    await self._exchange.receive(source, f"/{KIND}/{image}/{here}", self._load, tell)
-                    await self._layers.require_all(image)
-                    return
-                except DockerError as error:  # pruned meanwhile, or in another packing
-                    _log.warning("image %s has to come with the layers that seemed to be here: %s", image[:19], error)
-                await self._discard(image)
-            await self._exchange.receive(source, f"/{KIND}/{image}", self._load, tell)
-
-    async def _discard(self, image: str) -> None:
-        """containerd keeps an image that it could not unpack, which would pass for a whole one from now on."""
-        with contextlib.suppress(DockerError):
-            await self._engine.run(f"remove image {image[:19]}", lambda client: client.remove_image(image))
 
     def _load(self, transfer: Transfer, parcel: Parcel) -> None:
         """Load what comes. A host may not name images elsewhere, and the size that it tells may be a lie."""
@@ -236,7 +217,7 @@ class Images:
         try:
             require_whole(reference, found or {})
             if found is not None and "@" not in reference:  # a digest is not handed on
-                await self._layers.require_all(found["Id"])
+                await self._engine.run(f"inspect image {reference}", partial(_require_layers, found["Id"]))
         except DockerError:  # then another host pulls it
             await self._untag(reference)
             raise
@@ -301,35 +282,20 @@ class Images:
     # Handing over
 
     def _parcel(self, name: str, asker: Identity) -> Parcel:
-        """An image for another host: ``ID``, or ``ID/3`` if that has the lowest three layers.
-
-        Whoever knows the id of an image may have it: nothing secret belongs into one.
-        """
-        image, _, has = name.partition("/")
-        size = int(self._inspected(image)["Size"])
-        try:
-            self._require_room(size, 1)  # the engine packs it into a file first
-            spared = layers.spared(self._files(image), int(has)) if re.fullmatch("[0-9]{1,3}", has) else {}
-        except DockerError as error:
-            raise Unavailable(str(error)) from error
-        size, saved = max(0, size - sum(spared.values())), self._saved(image)
-        _log.info("handing image %s (%d MiB) to %s", image[:19], _mib(size), asker.name)
-        return Parcel(size, joined(nameless(saved, lambda _: None, spared)) if spared else saved)
-
-    def _stack(self, image: str, _asker: Identity) -> Parcel:
-        return Parcel(0, joined(f"{one}\n".encode() for one in layers.stack_of(self._inspected(image))))
-
-    def _saved(self, image: str) -> Generator[bytes, None, None]:
-        return joined(self._engine.save(image, self._exchange.limits.silence))
-
-    def _inspected(self, image: str) -> Mapping[str, Any]:
-        if not _ID.fullmatch(image):
+        """An image for another host. Whoever knows the id of an image may have it: nothing secret belongs into one."""
+        if not _ID.fullmatch(name):
             raise Unavailable("an image is asked for by its id")
         try:
             with contextlib.closing(self._engine.new_client()) as client:
-                return dict(client.inspect_image(image))
+                size = int(client.inspect_image(name)["Size"])
         except Exception as error:
-            raise Unavailable(f"it does not have image {image[:19]}: {error}") from error
+            raise Unavailable(f"it does not have image {name[:19]}: {error}") from error
+        try:
+            self._require_room(size, 1)  # the engine packs it into a file first
+        except DockerError as error:
+            raise Unavailable(str(error)) from error
+        _log.info("handing image %s (%d MiB) to %s", name[:19], _mib(size), asker.name)
+        return Parcel(size, joined(self._engine.save(name, self._exchange.limits.silence)))
 
     # Names
 
@@ -465,6 +431,14 @@ def is_full(root: str, percent: float) -> bool:
     disk, files = shutil.disk_usage(root), os.statvfs(root)
     crowded = 100 * (files.f_files - files.f_ffree) > percent * files.f_files
     return crowded or 100 * disk.used > percent * (disk.used + disk.free)
+
+
+def _require_layers(image: str, client: Any) -> None:
+    """Docker 29 tells only among the manifests that a layer is here in another packing, so cannot be handed on."""
+    url = f"{client.base_url}/v{client.api_version}/images/{image}/json"
+    manifests = client.get(url, params={"manifests": 1}, timeout=client.timeout).json().get("Manifests")
+    if manifests and not any(one["Available"] for one in manifests if one["Kind"] == "image"):
+        raise DockerError(f'containerd has only parts of image {image[:19]}; see "Which Docker" in docs/install.md')
 
 
 def _require_free(root: str, need: int) -> None:

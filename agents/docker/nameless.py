@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 import tarfile
-from collections.abc import Callable, Container, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import IO, Any, cast
 
 from agents.exchange import CHUNK, Unavailable
@@ -27,10 +27,8 @@ _LINK = re.compile(rf"{_LAYER} \.\./{_LAYER}")
 _MALFORMED = (tarfile.TarError, ValueError, LookupError, TypeError, RecursionError)
 
 
-def nameless(
-    chunks: Iterator[bytes], require_room: Callable[[int], None], without: Container[str] = ()
-) -> Iterator[bytes]:
-    """Yield the archive, `without` some of its files. Raises Unavailable.
+def nameless(chunks: Iterator[bytes], require_room: Callable[[int], None]) -> Iterator[bytes]:
+    """Yield the archive. Raises Unavailable.
 
     Before each file `require_room` hears how many more bytes the engine needs: for the file, and to unpack all so far.
     """
@@ -45,8 +43,7 @@ def nameless(
                 total += member.size
                 require_room(total + member.size)
                 source.allowed = total + SMALL + 4 * tarfile.BLOCKSIZE * count
-                if member.name not in without:
-                    yield from _packed(archive, member)
+                yield from _packed(archive, member)
     except _MALFORMED as error:
         raise Unavailable(f"what came is not an image: {error}") from error
     yield bytes(2 * tarfile.BLOCKSIZE)

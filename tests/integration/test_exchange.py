@@ -5,11 +5,8 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import gzip
-import hashlib
 import io
 import json
-import os
 import shutil
 import subprocess
 import tarfile
@@ -27,7 +24,7 @@ from agents.docker.containers import SANDBOX_IMAGE, Owner
 from agents.docker.engine import DockerEngine
 from agents.docker.images import KEPT, Images
 from agents.driver import NodeError
-from agents.exchange import Exchange, ExchangeLimits, Parcel, Source, Transfer, Unavailable
+from agents.exchange import Exchange, ExchangeLimits, Parcel, Source, Unavailable
 from agents.secrets import Secrets
 from agents.vault import Vault
 from odyssey.security.ca import CertificateAuthority
@@ -37,7 +34,6 @@ from rdmp.rpc import RpcError
 from rdmp.tls import Identity
 from tests.integration.agent_support import CLUSTER, HOST, WEB, DockerHost, two_engines
 from tests.ports import free_port
-from tests.unit.agents.test_nameless import packed
 from tests.waiting import until
 
 ABSENT = "sha256:" + "0" * 64
@@ -119,52 +115,6 @@ async def test_an_image_comes_from_another_host_once_under_its_name(stores: tupl
     await lacks.ask("image_fetch", image=image, sources=[])  # nobody has to be asked
     stored = await lacks.ask("image_list")
     assert stored["images"][image]["references"] == [WEB] and stored["images"][image]["used"]
-
-
-BASE = 1 << 20
-
-
-def layered(store: Store, *contents: bytes, zipped: bool = False) -> str:
-    """Give a host an image with a layer for each of `contents`; returns its id."""
-    layers = [packed({"file": content}) for content in contents]
-    ids = [f"sha256:{hashlib.sha256(layer).hexdigest()}" for layer in layers]
-    files = {f"{number}.tar": gzip.compress(one, mtime=0) if zipped else one for number, one in enumerate(layers)}
-    config = {"os": "linux", "architecture": store.client.version()["Arch"], "config": {}}
-    name = f"layered:{os.urandom(4).hex()}"
-    lists = {
-        "c.json": {**config, "rootfs": {"type": "layers", "diff_ids": ids}},
-        "manifest.json": [{"Config": "c.json", "Layers": list(files), "RepoTags": [name]}],
-    }
-    list(store.client.load_image(packed({**files, **lists})))
-    return str(store.identity(name))
-
-
-async def test_a_base_of_several_images_travels_once(
-    stores: tuple[Store, Store], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    has, lacks = stores
-    base, came = os.urandom(BASE), list[int]()
-    monkeypatch.setattr(Transfer, "count", lambda _, size: came.append(size))
-    images = [layered(has, base, b"twice", *above) for above in ([b"a", b"twice"], [b"b", b"twice"])]
-    await asyncio.gather(*(lacks.ask("image_fetch", image=one, sources=[has.source()]) for one in images))
-    assert sum(came) // BASE == 1
-    assert all(sum(map(len, lacks.client.get_image(one))) > BASE for one in images), "each can be handed on"
-
-
-@pytest.mark.parametrize("case", ["pruned meanwhile", "packed otherwise", "from 0.1.1"])
-async def test_an_image_is_whole_also_where_its_base_is_of_no_use(
-    stores: tuple[Store, Store], monkeypatch: pytest.MonkeyPatch, case: str
-) -> None:
-    has, lacks = stores
-    image = layered(has, base := os.urandom(BASE), b"a", zipped=True)
-    if case == "pruned meanwhile":
-        monkeypatch.setattr(lacks.images._layers, "_here", AsyncMock(return_value=1))
-    else:
-        layered(lacks, base)
-    if case == "from 0.1.1":
-        del has.exchange._shelves["layers"]
-    await lacks.ask("image_fetch", image=image, sources=[has.source()])
-    assert sum(map(len, lacks.client.get_image(image))) > BASE
 
 
 async def test_a_source_that_fails_is_followed_by_the_next_and_all_reasons_are_told(

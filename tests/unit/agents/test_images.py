@@ -53,7 +53,7 @@ async def test_an_image_that_lacks_parts_does_not_stay(tmp_path: Path, asked: di
     engine, client = AsyncMock(), Mock()
     engine.image.side_effect = [None, *[{"Id": "sha256:a", "RootFS": {}}] * 3]
     engine.run.side_effect = lambda _, call: call(client)
-    images = Images(engine, Mock(), Mock(receive=AsyncMock(return_value=())), Mock(), tmp_path)
+    images = Images(engine, Mock(), Mock(receive=AsyncMock()), Mock(), tmp_path)
     with pytest.raises(NodeError, match="only parts of image"):
         await images.call("image_fetch", {**asked, "sources": [{"host": "h1", "address": "127.0.0.1:1"}]}, AsyncMock())
     client.remove_image.assert_called_once()
