@@ -78,24 +78,23 @@ class StoreDecisionLog(DecisionLog):
             await self._store.commit(None, self._fold(entry))
             self._position = entry.position or 0
             self._view.apply(self._position, entry.record.changes)
-        if schema := self._schema():
-            await self._store.commit(None, schema)
+        await self._fit_schema()
 
-    def _schema(self, cause: TxRecord | None = None) -> list[Meta]:
-        """The step that gives the store the version which its state needs, however open transactions end.
-
-        Commit it before anything is awaited. A high version is set anew each time: a lower one may be on its way.
-        """
-        if cause is not None and not any(key.startswith(DECIDING) for key in cause.changes):
-            return []
-        stored, meta = self._view.documents, self._store.meta
+    async def _fit_schema(self) -> None:
+        """Give the store the version which its state needs, however open transactions end. It reads all documents."""
+        stored = self._view.documents
         coming = (one.changes for one in self._view.unfinished() if one.state == "preparing")
-        newer = {field for changes in (stored, *coming) for field in newer_fields(changes, stored)}
+        step = self._schema({field for changes in (stored, *coming) for field in newer_fields(changes, stored)})
+        if step != self._store.meta:
+            await self._store.commit(None, [step])
+
+    def _schema(self, newer: set[str]) -> Meta:
+        """The step for a store that has these fields. Commit it before anything is awaited."""
         schema = NEWEST_SCHEMA if newer else SCHEMA_VERSION
         if newer != self._newer:
             _log.info("the store needs schema version %d: %s", schema, ", ".join(sorted(newer)[:10]) or "nothing newer")
             self._newer = newer
-        return [replace(meta, schema=schema)] if newer or meta.schema > schema else []
+        return replace(self._store.meta, schema=schema)
 
     @property
     def seq(self) -> int:
@@ -116,11 +115,13 @@ class StoreDecisionLog(DecisionLog):
             raise ValueError(f"transaction {record.id} exists already")
         if taken := self._view.holder(record.objects):
             raise ValueError(f"transaction {record.id}: {taken} belongs to another open transaction")
+        newer = set(newer_fields(record.changes, self._view.documents))
+        raised = [self._schema(newer | self._newer)] if newer else []  # also if it is high: a fall may be on its way
         self._seq += 1
         created = Entry(replace(record, seq=self._seq, revision=1), None, utc_now())
         self._view.put(created)
         try:
-            await self._store.commit(Set(TX + record.id, created.document(), expect=0), self._schema(record))
+            await self._store.commit(Set(TX + record.id, created.document(), expect=0), raised)
         except BaseException:
             self._view.drop(record.id)
             raise
@@ -156,8 +157,8 @@ class StoreDecisionLog(DecisionLog):
         written = await self._write(entry, revision, (), durable=False)
         if finished and not found.record.finished:
             heapq.heappush(self._finished, (record.seq, tx))
-            if schema := self._schema(record):
-                await self._store.commit(None, schema, durable=False)
+            if self._store.meta.schema > SCHEMA_VERSION and any(key.startswith(DECIDING) for key in record.changes):
+                await self._fit_schema()
             await self._trim()
         return written
 

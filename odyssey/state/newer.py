@@ -43,4 +43,6 @@ def _used(key: str, document: Mapping[str, Any], paths: tuple[str, ...]) -> Iter
 def _has(value: Any, step: str, *rest: str) -> bool:
     if not isinstance(value, Mapping):
         return False
-    return any(not rest or _has(inner, *rest) for name, inner in value.items() if step in ("*", name))
+    if step == "*":
+        return any(not rest or _has(inner, *rest) for inner in value.values())
+    return step in value and (not rest or _has(value[step], *rest))

@@ -303,5 +303,5 @@ def check_schema(found: int) -> None:
     if found > NEWEST_SCHEMA:
         raise StoreUnusableError(
             f"the store has schema version {found}, this odysseyd knows {NEWEST_SCHEMA}; "
-            "start a newer odysseyd, or import the backup made before the upgrade"
+            "start a newer odysseyd; its docs/upgrade.md tells the way back"
         )

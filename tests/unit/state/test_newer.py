@@ -46,6 +46,18 @@ async def test_what_settling_has_written_counts_too(tmp_path: Path) -> None:
     await store.commit(Set("state/inventory", LIMITED))
     await log.load()
     assert store.meta.schema == NEWEST_SCHEMA
+    syncs = store.syncs
+    await log.load()
+    assert store.syncs == syncs
+    await store.close()
+
+
+async def test_an_update_looks_at_no_other_network_while_nothing_newer_is_in_use(tmp_path: Path) -> None:
+    store, log, view = await opened(tmp_path)
+    view.documents["rollout/cannot/be-parsed"] = {}
+    await log.create(replace(record("one"), changes={"platform/a": {}}))
+    await log.decide("one", 1, "committed", None)
+    assert (await log.advance("one", 2, {}, {}, True)).finished
     await store.close()
 
 
