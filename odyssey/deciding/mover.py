@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from odyssey.deciding.verdicts import Kind
 from odyssey.model.state import ADMITTED, STANDBY
@@ -57,7 +57,7 @@ class Terms:
     At most `surge` more than wanted are admitted, and at most `unavailable` fewer serve. `canary` is how many nodes may
     have the wanted revision at most, None: all. While `paused` nobody gets it, but for so many that are `ahead`: it has
     run on their data. Nodes that are too many go `in_order`, from the highest down, where each has data of its own;
-    else those first that do not serve.
+    else those first that do not serve. A revision that is `doubted` was paused before its canary had passed.
     """
 
     count: int
@@ -70,6 +70,7 @@ class Terms:
     paused: bool = False
     in_order: bool = False
     ahead: int = 0
+    doubted: bool = False
 
     @property
     def spared(self) -> int:
@@ -105,6 +106,9 @@ def move(members: Sequence[Member], terms: Terms) -> Move:
     admitted = [member for member in live if member.phase == ADMITTED]
     keep = [member for member in admitted if member.verdict is Kind.KEEP]
     leave = [member for member in admitted if member.verdict is Kind.LEAVE]
+    alone = len(keep) == terms.count and {member.revision for member in keep} == {terms.wanted}
+    if alone and terms.doubted and terms.surge and not terms.unavailable:
+        terms = replace(terms, count=terms.count + 1)  # until an old one serves beside them
     wishes = _wishes(live, admitted, len(keep), terms)
     now = max(0, terms.count + terms.surge - len(admitted))
     reserve = _Reserve([member for member in live if member.phase != ADMITTED and member.verdict is Kind.KEEP])

@@ -138,3 +138,15 @@ def test_a_canary_leaves_its_host_and_no_old_node_in_its_place(count: int) -> No
     cluster.world.reach(HostGoal(host, "draining"))
     assert not cluster.go(15).goals
     assert host not in left(cluster.world).values() and serving(cluster) == before
+
+
+@pytest.mark.parametrize("trouble", [cut_off, lambda world: world.reach(HostGoal("h3", "draining"))])
+def test_the_only_old_node_beside_a_failed_canary_gets_a_successor(trouble: Shrink) -> None:
+    cluster = on_trial(1, count=1)
+    cluster.answers = {1: Answers(500, 0), 2: Answers(50, 25)}
+    cluster.go(2)
+    trouble(cluster.world)
+    for _ in range(10):
+        cluster.go(1)
+        assert trouble is cut_off or 1 in serving(cluster)
+    assert "h3" not in left(cluster.world).values() and serving(cluster) == [1, 2]
