@@ -30,7 +30,8 @@ def require_data(now: Snapshot, new: Network, emptied: Iterable[str], *, may_be_
     nodes = standing.union(now.homes().get(new.key, ()))
     has = {name for (host, name), one in known_volumes(now).items() if one.node in nodes and not is_old(now, host, one)}
     faults = list(_all_exchanged(old, new, standing, has))
-    changed = list(_by_image(now, replace(old, image_id=image_of(old, now)), new, nodes, has)) if nodes else []
+    used = nodes or old.nfs or any(now.ties(share.key) for share in old.shares.values())
+    changed = list(_by_image(now, replace(old, image_id=image_of(old, now)), new, nodes, has)) if used else []
     if not may_be_new:
         faults += changed
     elif changed and (names := listed(emptied)):
@@ -81,7 +82,7 @@ def _by_image(now: Snapshot, old: Network, new: Network, nodes: Collection[str],
         if path in before and new.stateful and any(found):
             way = f'name {path} in "volumes" to keep what is there; --new-volume begins without it'
             yield fault(where, new.image, f"an image that still declares VOLUME {path}: {way}")
-        elif path in after and path.startswith(outer) and not all(found):
+        elif path in after and path.startswith(outer) and not (found and all(found)):
             way = "move that to another folder of its volume, apply with --new-volume, and move it back"
             yield fault(where, new.image, f"an image without the new VOLUME {path}, which hides what is there: {way}")
 

@@ -57,3 +57,22 @@ def test_no_node_is_stopped_for_a_successor_that_would_find_none_of_its_volumes(
         update("", "", "/b", new_volumes=True)
     update("", "", "/a /b")
     update("/b", "/b", "/b")
+
+
+@pytest.mark.parametrize("count", [0, 1])
+def test_a_shared_volume_has_its_data_while_no_node_runs(count: int) -> None:
+    def app(image: str, count: int) -> Wish:
+        return apply_platform(platform({"db": network(3, count=count, volumes={"/a": {"shared": "a"}}, image=image)}))
+
+    world = World()
+    world.wish(app("demo:1", 1))
+    node = world.state.nodes[NODE]
+    world.wish(app("demo:1", 0))
+    old = node.image_id or ""
+    images = {old: old, "demo:2": f"sha256:{'7' * 64}"}
+    held = replace(world.state.holdings[node.host], images=images, declared={old: [], "demo:2": ["/a/b"]})
+    state = replace(world.state, holdings={node.host: held})
+    assert not state.nodes
+    with pytest.raises(PlanRefused, match="VOLUME /a/b"):
+        plan(state, app("demo:2", count).goal(state), PlanOptions())
+    plan(state, app("demo:2", count).goal(state), PlanOptions(new_volumes=True))
