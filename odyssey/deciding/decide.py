@@ -34,7 +34,7 @@ from odyssey.model.platform import Network
 from odyssey.model.revisions import CANARY, DONE, PAUSED, in_short
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import ADMITTED, DRAINING, RUN, STANDBY, TASK, NodeState
-from odyssey.model.staying import staying_first
+from odyssey.model.staying import beside_a_canary, staying_first
 from odyssey.model.waits import STARTING, Cause, Wait
 from odyssey.planning.documents import neighbours, node_spec, reachable, told
 from odyssey.planning.goals import (
@@ -317,7 +317,8 @@ def _members(outlook: Outlook, network: Network) -> list[Member]:
     members = [replace(one, needed=True) if one.name in kept else one for one in members]
     if len(state.admitted(key)) > state.networks[key].count:
         ranks = {node.name: rank for rank, node in enumerate(staying_first(state, network))}
-        members = [replace(one, rank=ranks.get(one.name, 0)) for one in members]
+        crowded = beside_a_canary(state, network)
+        members = [replace(one, rank=ranks.get(one.name, 0), crowded=one.name in crowded) for one in members]
     return members + [Member(node.name, node.revision, COMING, own=keeps_its_own(outlook, node)) for node in coming]
 
 

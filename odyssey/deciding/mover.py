@@ -29,6 +29,7 @@ class Member:
     is the last to be too many, and a successor that it has already stays beside it. One that has its `own`
     revision, because that has run on its data, is as good as one of any other. Of too many that are alike in all
     this, that of the highest `rank` goes. One that is `displaced` has to leave its host, and waits for no update.
+    One that is `crowded` has a canary on its host, and makes way for it before those elsewhere.
     """
 
     name: str
@@ -44,6 +45,7 @@ class Member:
     own: bool = False
     rank: int = 0
     displaced: bool = False
+    crowded: bool = False
 
     def fits(self, revision: int) -> bool:
         """Whether it fulfils the wish for a node of a revision."""
@@ -196,7 +198,7 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     surplus = order[: max(0, beyond)]
     if terms.in_order and len(admitted) > terms.count:  # a lower one that stopped now would not come back
         leave, surplus = (), [*reversed(admitted[terms.count :])]
-    for member in (*sorted(leave, key=lambda one: (one.serves, not one.presumed)), *(() if leave else surplus)):
+    for member in sorted(leave, key=lambda one: (one.serves, not one.presumed, not one.crowded)) or surplus:
         if not member.known or (member in old and len(old) <= spared):
             continue
         if member in serving:

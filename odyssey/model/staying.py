@@ -9,6 +9,7 @@ from itertools import count
 
 from odyssey.model.inventory import Host
 from odyssey.model.platform import Network
+from odyssey.model.revisions import CANARY
 from odyssey.model.snapshot import Snapshot
 from odyssey.model.state import NodeState
 
@@ -43,6 +44,15 @@ def staying_first(snapshot: Snapshot, network: Network) -> tuple[NodeState, ...]
     elastic = any(pool.scale is not None for name, pool in snapshot.inventory.pools.items() if name in pools)
     groups = (kinds[kind] if kind[0] or elastic else _in_turn(kinds[kind], hosts) for kind in sorted(kinds))
     return tuple(node for group in groups for node in group)
+
+
+def beside_a_canary(snapshot: Snapshot, network: Network) -> set[str]:
+    """The old nodes on the hosts of canaries: those are placed as if all old ones went, but most stay for long."""
+    rollout, nodes = snapshot.rollout(network.key), snapshot.admitted(network.key)
+    if rollout.state != CANARY or network.stateful or network.peers:
+        return set()
+    hosts = {node.host for node in nodes if node.revision == rollout.wanted}
+    return {node.name for node in nodes if node.host in hosts and node.revision != rollout.wanted}
 
 
 def _in_turn(nodes: list[NodeState], hosts: Mapping[str, Host]) -> list[NodeState]:

@@ -150,3 +150,13 @@ def test_the_only_old_node_beside_a_failed_canary_gets_a_successor(trouble: Shri
         cluster.go(1)
         assert trouble is cut_off or 1 in serving(cluster)
     assert "h3" not in left(cluster.world).values() and serving(cluster) == [1, 2]
+
+
+@pytest.mark.parametrize("host", ["h1", "h2"])
+def test_a_canary_takes_the_place_of_the_old_node_on_its_host(host: str) -> None:
+    world = running(platform({"app": network(1, count=2)}))
+    for other in {"h1", "h2", "h3"} - {host}:
+        world.reach(HostGoal(other, "cordoned"))
+    world.wish(apply_platform(platform({"app": network(1, count=2, environment={"A": "b"}, update={"canary": {}})})))
+    (cluster := Cluster(world)).go(15)
+    assert (serving(cluster), sorted(left(world).values())) == ([1, 2], ["h1", "h2"])
