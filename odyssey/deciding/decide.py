@@ -292,7 +292,7 @@ def terms_of(outlook: Outlook, network: Network) -> Terms:
         paused=paused,
         ahead=len(ahead(state, network.key, outlook.failed(network.key))),
         in_order=network.stateful and not network.clustered,
-        doubted=rollout.state == PAUSED and not rollout.judged,
+        doubted=rollout.undecided and not rollout.judged,
     )
 
 

@@ -59,7 +59,8 @@ class Terms:
     At most `surge` more than wanted are admitted, and at most `unavailable` fewer serve. `canary` is how many nodes may
     have the wanted revision at most, None: all. While `paused` nobody gets it, but for so many that are `ahead`: it has
     run on their data. Nodes that are too many go `in_order`, from the highest down, where each has data of its own;
-    else those first that do not serve. A revision that is `doubted` was paused before its canary had passed.
+    else those first that do not serve. A revision that is `doubted` has a canary that has not passed, in a pause
+    or not.
     """
 
     count: int
@@ -75,11 +76,14 @@ class Terms:
     doubted: bool = False
 
     @property
+    def beside(self) -> int:
+        """How many old nodes serve beside a canary at least: one to compare it with, unless it may need the room."""
+        return 0 if self.unavailable else min(1, self.count, self.surge)
+
+    @property
     def spared(self) -> int:
-        """How many old nodes stay until the canary is judged: one to compare it with, unless it may need the room."""
-        if self.canary is None:
-            return 0
-        return max(self.count - self.canary, 0 if self.unavailable else min(1, self.count, self.surge))
+        """How many old nodes stay until the canary is judged."""
+        return 0 if self.canary is None else max(self.count - self.canary, self.beside)
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,9 +112,7 @@ def move(members: Sequence[Member], terms: Terms) -> Move:
     admitted = [member for member in live if member.phase == ADMITTED]
     keep = [member for member in admitted if member.verdict is Kind.KEEP]
     leave = [member for member in admitted if member.verdict is Kind.LEAVE]
-    alone = len(keep) == terms.count and {member.revision for member in keep} == {terms.wanted}
-    if alone and terms.doubted and terms.surge and not terms.unavailable:
-        terms = replace(terms, count=terms.count + 1)  # until an old one serves beside them
+    terms = _accompanied(admitted, len(keep), terms)
     wishes = _wishes(live, admitted, len(keep), terms)
     now = max(0, terms.count + terms.surge - len(admitted))
     reserve = _Reserve([member for member in live if member.phase != ADMITTED and member.verdict is Kind.KEEP])
@@ -136,6 +138,16 @@ def move(members: Sequence[Member], terms: Terms) -> Move:
         start=dict(start),
         waits=waiting,
     )
+
+
+def _accompanied(admitted: Sequence[Member], kept: int, terms: Terms) -> Terms:
+    """The terms by which an old node comes where only doubted ones would stay. A drain exceeds the surge by it."""
+    alone = all(member.revision == terms.wanted or member.displaced for member in admitted)
+    if not (terms.doubted and terms.beside and alone and kept >= terms.count):
+        return terms
+    if kept > terms.count:  # they go first, also in a pause: else the old one would be the one too many
+        return replace(terms, surge=0)
+    return replace(terms, count=kept + 1, canary=kept)
 
 
 def _wishes(live: Iterable[Member], admitted: Sequence[Member], kept: int, terms: Terms) -> list[int]:
@@ -180,6 +192,14 @@ class _Reserve:
         return list(self._members)
 
 
+def _worth(member: Member, terms: Terms) -> tuple[bool, ...]:
+    """Of those that have to leave, the one that is worth least goes first.
+
+    A canary is compared with those that stay: beside one that failed before it, it would pass with the same fault.
+    """
+    return member.serves, not member.presumed, terms.doubted and member.revision == terms.safe, not member.crowded
+
+
 def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequence[Member], terms: Terms) -> list[str]:
     """The nodes without which enough others serve, those first that do not."""
     serving = {member for member in admitted if member.serves and (member.proven or member.verdict is Kind.LEAVE)}
@@ -198,7 +218,7 @@ def _withdrawn(admitted: Sequence[Member], keep: Sequence[Member], leave: Sequen
     surplus = order[: max(0, beyond)]
     if terms.in_order and len(admitted) > terms.count:  # a lower one that stopped now would not come back
         leave, surplus = (), [*reversed(admitted[terms.count :])]
-    for member in sorted(leave, key=lambda one: (one.serves, not one.presumed, not one.crowded)) or surplus:
+    for member in sorted(leave, key=lambda one: _worth(one, terms)) or surplus:
         if not member.known or (member in old and len(old) <= spared):
             continue
         if member in serving:

@@ -160,3 +160,31 @@ def test_a_canary_takes_the_place_of_the_old_node_on_its_host(host: str) -> None
     world.wish(apply_platform(platform({"app": network(1, count=2, environment={"A": "b"}, update={"canary": {}})})))
     (cluster := Cluster(world)).go(15)
     assert (serving(cluster), sorted(left(world).values())) == ([1, 2], ["h1", "h2"])
+
+
+def lost(cluster: Cluster) -> None:
+    cluster.lost = {"h3": "no power"}
+    cluster.world.state = replace(cluster.world.state, present=cluster.world.state.present - {"h3"})
+
+
+@pytest.mark.parametrize("state", [CANARY, PAUSED])
+@pytest.mark.parametrize("surge", [1, 2])
+def test_more_canaries_than_the_count_are_not_left_alone(state: str, surge: int) -> None:
+    cluster = on_trial(2, count=2, maxSurge=surge)
+    cluster.answers = {2: Answers(20, 10 if state == PAUSED else 0)}
+    cluster.go(2)
+    lost(cluster)
+    cluster.world.reach(CountGoal("shop", "app", 2, 1, "idle"))
+    assert not cluster.go(10).goals
+    assert (serving(cluster), cluster.world.state.rollout("shop/app").state) == ([1, 2], state)
+
+
+@pytest.mark.parametrize(("count", "revisions"), [(1, [1, 3]), (2, [1, 3]), (4, [1, 1, 1, 3])])
+def test_the_next_canary_takes_the_place_of_the_one_that_failed(count: int, revisions: list[int]) -> None:
+    cluster = on_trial(1, count)
+    cluster.answers = {2: Answers(50, 25)}
+    cluster.go(2)
+    mended = network(1, count=count, environment={"A": "c"}, update={"canary": {"nodes": 1}, "soak": 0})
+    cluster.world.wish(apply_platform(platform({"app": mended})))
+    assert not cluster.go(10).goals
+    assert serving(cluster) == revisions
