@@ -26,6 +26,7 @@ from lab import Lab
 from lab.demo.load import Load, Lost
 from lab.demo.observe import WORKLOAD, ObserveError
 from lab.demo.world import CTL_TIMEOUT, CtlResult, World, WorldError, until
+from rdmp.limits import Limits
 from rdmp.rpc import RpcError
 from tests.accept import faults, tagging
 from tests.accept.faults import CARRIER, Fault, HostOff, SwitchOff
@@ -42,6 +43,7 @@ CLIENTS = 2  # nodes that ask beside the border's client
 KEPT = 4  # connections of a client that keeps them
 RECOVERY = 90.0  # s until everything is as it was after a fault was mended
 AFTERMATH = 30.0  # s after a fault in which a command may still be refused for it
+REMOVAL = 3.0  # s that Docker takes to remove the containers of a transaction
 SHOWN = 20  # violations of one kind that are described
 RESETS_A_MINUTE = 0.5
 """Of kept connections. Some have no copy (docs/fabric.md): up to 0.25 were measured, and 1.5 without any."""
@@ -154,7 +156,7 @@ class _Run:
         await self._world.settled()  # a host that has just booted is yet to connect, and then to stop its old nodes
         await self._apply(count=2, extra=False)
         await self._world.settled()
-        self._violations += [f"half done: {text}" for text in await self._world.half_done()]
+        self._violations += [f"half done: {text}" for text in await self._half_done()]
         await self._world.ctl("platform", "rm", self._world.platform, "--yes")
         measured = {
             "seed": self._options.seed,
@@ -370,6 +372,14 @@ class _Run:
             return False
 
         await until(complete, RECOVERY, lambda: f"{fault.name} is not filled")
+
+    async def _half_done(self) -> tuple[str, ...]:
+        """No record tells of the abort that a lost host still owes: if its Docker was away, it gets one more try."""
+        if not (left := await self._world.half_done()):
+            return ()
+        self._note(f"looking once more at: {'; '.join(left)}")
+        await asyncio.sleep(Limits().effect_retry_max + REMOVAL)
+        return await self._world.half_done()
 
     async def _recovered(self, when: str) -> None:
         """Wait until every cable is as the inventory has it."""
