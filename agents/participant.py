@@ -59,15 +59,8 @@ class AgentParticipant(Participant):
     """The participant of one host."""
 
     def __init__(
-        self,
-        driver: HostDriver,
-        host: str,
-        publish: Publish,
-        vault: Vault,
-        limits: AgentLimits | None = None,
-        images: Images | None = None,
-        copies: Copies | None = None,
-        sources: Sequence[MetricSource] = (),
+        self, driver: HostDriver, host: str, publish: Publish, vault: Vault, limits: AgentLimits | None = None,
+        images: Images | None = None, copies: Copies | None = None, sources: Sequence[MetricSource] = (),
         endpoints: EndpointLimits | None = None,
     ) -> None:
         self._driver = driver
